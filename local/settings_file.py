@@ -4,11 +4,11 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING or __package__ == "local":  # `local` is a top-level package in a clone, but not in the wheel
+    from shared.operations.environment.settings_file import read_object, read_settings
     from shared.operations.errors import InvalidRequest as SettingsFileError
-    from shared.operations.settings_file import read_object, read_settings
 else:
+    from ..operations.environment.settings_file import read_object, read_settings
     from ..operations.errors import InvalidRequest as SettingsFileError
-    from ..operations.settings_file import read_object, read_settings
 
 __all__ = ["NAME", "SettingsFileError", "read_object", "read_values"]
 

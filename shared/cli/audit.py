@@ -6,9 +6,9 @@ from pathlib import Path
 
 import click
 
-from ..operations.audit import Action
+from ..operations.audit.trail import Action
 from ..operations.errors import Gaps, InvalidRequest
-from ..operations.resolver import actions_of, original_of
+from ..operations.history.resolver import actions_of, original_of
 from ..operations.text import escaped, labelled
 from .failed_messages import listed_by, save, save_body_option
 from .operating import Operator, limit_option, limited, operator_command

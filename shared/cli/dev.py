@@ -6,14 +6,14 @@ from typing import TYPE_CHECKING
 
 import click
 
+from ..operations.environment.target import DEV_SETTINGS
 from ..operations.errors import InvalidRequest
-from ..operations.target import DEV_SETTINGS
 from .invocation import Invocation, common_options
 
 _WORKER_PYTHON = (3, 13)
 """The oldest Python version that Microsoft's worker library, azure-functions-runtime, supports."""
 _SETTINGS = {"IDEMPOTENCY_LOG_TRACEBACKS": "true", "IDEMPOTENCY_LOG_EVERY_EVENT": "true"}
-_RECORDING = {"LOCAL_WORKER_OBSERVER": f"{__package__.rpartition('.')[0]}.operations.dev_recorder"}
+_RECORDING = {"LOCAL_WORKER_OBSERVER": f"{__package__.rpartition('.')[0]}.operations.dev.recorder"}
 
 
 @click.command("dev")

@@ -14,7 +14,7 @@ from ..app.checks.routes_and_schedules import host_problems
 from ..app.configuration.names import name_settings, resolved_topology
 from ..app.wiring.discovery import connect_once
 from ..operations.errors import InvalidRequest
-from ..operations.key_changes import compare_keys
+from ..operations.project.key_changes import compare_keys
 from .dev_functions import declaring, plain_function_plan
 from .invocation import Invocation
 from .main import reduce_garbage_collection

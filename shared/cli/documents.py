@@ -5,10 +5,10 @@ from typing import BinaryIO
 
 import click
 
-from ..operations import documents, seeding
-from ..operations.cosmos_queries import MAX_RESULTS
+from ..operations.database import documents, seeding
+from ..operations.database.cosmos_queries import MAX_RESULTS
 from ..operations.errors import Gaps
-from ..operations.pending import Step
+from ..operations.stuck_work.pending import Step
 from .invocation import ExitCode
 from .operating import Operator, operator_command
 

@@ -2,10 +2,10 @@
 
 import click
 
-from ..operations.documents import list_arguments
+from ..operations.database.documents import list_arguments
 from ..operations.errors import Gaps
-from ..operations.history import UNKNOWN, history
-from ..operations.pending import Step
+from ..operations.history.collection import UNKNOWN, history
+from ..operations.stuck_work.pending import Step
 from ..operations.text import moment, public_fields
 from .invocation import ExitCode
 from .operating import Operator, operator_command

@@ -14,17 +14,24 @@ from typing import Any, BinaryIO
 
 import click
 
-from ..operations.causes import cause_of, where_to_look
-from ..operations.dev_tracebacks import read_tracebacks
-from ..operations.edits import Edit
+from ..operations.dev.tracebacks import read_tracebacks
 from ..operations.errors import Gaps, InvalidRequest, ServiceUnavailable
-from ..operations.failed_messages import FailedMessage, FailedMessages, NotFound, Selection, displayed, open_by_name
-from ..operations.message_ids import shortened
-from ..operations.pending import Step
-from ..operations.remedies import next_step
-from ..operations.resubmission import Discard, Resubmission, Result
-from ..operations.selection import find_selected
-from ..operations.status import SOURCES
+from ..operations.failed_messages.causes import cause_of, where_to_look
+from ..operations.failed_messages.edits import Edit
+from ..operations.failed_messages.model import (
+    FailedMessage,
+    FailedMessages,
+    NotFound,
+    Selection,
+    displayed,
+    open_by_name,
+)
+from ..operations.failed_messages.remedies import next_step
+from ..operations.failed_messages.resubmission import Discard, Resubmission, Result
+from ..operations.failed_messages.selection import find_selected
+from ..operations.history.message_ids import shortened
+from ..operations.status.report import SOURCES
+from ..operations.stuck_work.pending import Step
 from ..operations.text import age, labelled, tally
 from .invocation import ExitCode
 from .operating import Operator, change_options, limit_option, limited, operator_command

@@ -7,14 +7,14 @@ import click
 
 from ..app import DeclarationError, declarations_of
 from ..app.wiring.discovery import connect_once
-from ..operations import scaffold
 from ..operations.errors import InvalidRequest
-from ..operations.launch_configuration import LAUNCH_FILE, has_configuration, launch_file, launch_step
-from ..operations.refresh import origin_file, refresh_templates, template_warnings
-from ..operations.scaffold import APP_FILE, write_missing
+from ..operations.project import scaffold
+from ..operations.project.launch_configuration import LAUNCH_FILE, has_configuration, launch_file, launch_step
+from ..operations.project.refresh import origin_file, refresh_templates, template_warnings
+from ..operations.project.scaffold import APP_FILE, write_missing
+from ..operations.project.topology_file import FILE_NAME, plan_update
+from ..operations.project.versions import CONSTRAINTS, changed_pins, constraints, library_problem, pin_warnings
 from ..operations.text import shell_words
-from ..operations.topology_file import FILE_NAME, plan_update
-from ..operations.versions import CONSTRAINTS, changed_pins, constraints, library_problem, pin_warnings
 from .dev_functions import declaring
 from .invocation import Invocation, common_options
 

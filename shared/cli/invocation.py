@@ -15,9 +15,9 @@ from typing import Any
 
 import click
 
+from ..operations.environment.settings_file import read_object, read_settings
+from ..operations.environment.target import Target, connections_in, find_target
 from ..operations.errors import InvalidRequest, first_line
-from ..operations.settings_file import read_object, read_settings
-from ..operations.target import Target, connections_in, find_target
 from ..operations.text import shell_words
 from .output import Output
 

@@ -11,10 +11,10 @@ from typing import Any
 import click
 
 from ..app import DeclarationError
-from ..operations.audit import Audit, Subject
+from ..operations.audit.trail import Audit, Subject
+from ..operations.environment.services import Services
 from ..operations.errors import Gaps, InvalidRequest, ServiceUnavailable
-from ..operations.pending import Step
-from ..operations.services import Services
+from ..operations.stuck_work.pending import Step
 from ..operations.text import shell_words
 from .confirmation import confirmed, is_interactive
 from .invocation import ExitCode, Invocation, common_options, exported

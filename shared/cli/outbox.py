@@ -4,7 +4,7 @@ from pathlib import Path
 
 import click
 
-from ..operations import outbox
+from ..operations.stuck_work import outbox
 from ..operations.text import labelled
 from .failed_messages import save, save_body_option
 from .operating import Operator, operator_command

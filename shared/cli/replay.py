@@ -8,14 +8,14 @@ from pathlib import Path
 import click
 
 from ..app import Service
-from ..operations.audit import Subject
+from ..operations.audit.trail import Subject
 from ..operations.errors import Gaps, InvalidRequest, ServiceUnavailable
-from ..operations.pending import WHY
-from ..operations.prediction import retention_of
+from ..operations.failed_messages.prediction import retention_of
 from ..operations.replay.files import File
 from ..operations.replay.inputs import consumer_named, files_in, reader_of
 from ..operations.replay.journal import Journal
 from ..operations.replay.replay import Replay, Stopped, comparing
+from ..operations.stuck_work.pending import WHY
 from .invocation import ExitCode
 from .operating import Operator, operator_command, why_option
 from .progress import Bar

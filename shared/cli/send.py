@@ -13,14 +13,14 @@ from click.core import ParameterSource
 
 from ..app import DeclarationError, declarations_of
 from ..idempotency import Outgoing
-from ..operations.audit import Subject
-from ..operations.dev_commits import Recording
-from ..operations.dev_deliveries import DevDeliveries, Result
-from ..operations.dev_entities import STORAGE_QUEUE, DevEntities, DevEntity
-from ..operations.dev_loading import is_loading, wait_until_loaded
+from ..operations.audit.trail import Subject
+from ..operations.dev.commits import Recording
+from ..operations.dev.deliveries import DevDeliveries, Result
+from ..operations.dev.entities import STORAGE_QUEUE, DevEntities, DevEntity
+from ..operations.dev.loading import is_loading, wait_until_loaded
+from ..operations.environment.target import DEV_SETTINGS
 from ..operations.errors import Gaps, InvalidRequest
-from ..operations.sending import check_name, destination_of, ids_to_explain, send_copies, send_to_function
-from ..operations.target import DEV_SETTINGS
+from ..operations.sending.senders import check_name, destination_of, ids_to_explain, send_copies, send_to_function
 from .dev_functions import declaring, http_names
 from .invocation import ExitCode, Invocation, common_options
 from .operating import Operator, operator_command, why_option

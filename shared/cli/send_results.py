@@ -3,7 +3,7 @@
 import json
 from collections.abc import AsyncIterator, Iterator
 
-from ..operations.dev_deliveries import Commit, Published, Result
+from ..operations.dev.deliveries import Commit, Published, Result
 from .invocation import ExitCode, Invocation
 
 _MAX_CHARACTERS = 300

@@ -4,10 +4,10 @@ from collections.abc import Collection, Mapping
 
 from ..app import Declarations
 from ..app.declarations import Trigger
-from ..operations.dev_commits import Recording
-from ..operations.dev_timers import Timer, TimerRuns, scheduled_time
+from ..operations.dev.commits import Recording
+from ..operations.dev.timers import Timer, TimerRuns, scheduled_time
+from ..operations.environment.target import DEV_SETTINGS
 from ..operations.errors import InvalidRequest
-from ..operations.target import DEV_SETTINGS
 from .dev_functions import plain_bindings
 from .invocation import ExitCode, Invocation
 from .send_results import exit_code_of, show_results

@@ -2,7 +2,7 @@
 
 import click
 
-from ..operations import sessions
+from ..operations.stuck_work import sessions
 from .pending import change_command, list_command
 
 command = click.Group(

@@ -4,9 +4,9 @@ from typing import Any
 
 import click
 
-from ..operations.causes import cause_of
 from ..operations.errors import Gaps
-from ..operations.status import LIVE, Group, report
+from ..operations.failed_messages.causes import cause_of
+from ..operations.status.report import LIVE, Group, report
 from ..operations.text import age, public_fields
 from .invocation import ExitCode
 from .operating import Operator, operator_command

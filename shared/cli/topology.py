@@ -7,11 +7,11 @@ import click
 
 from ..app import declarations_of
 from ..app.checks.routes_and_schedules import host_problems
+from ..operations.environment.settings_file import read_settings
 from ..operations.errors import InvalidRequest
-from ..operations.readiness import deployment_errors, deployment_warnings
-from ..operations.settings_file import read_settings
-from ..operations.templates import has_templates
-from ..operations.topology_file import FILE_NAME, plan_update
+from ..operations.project.readiness import deployment_errors, deployment_warnings
+from ..operations.project.templates import has_templates
+from ..operations.project.topology_file import FILE_NAME, plan_update
 from .invocation import ExitCode, Invocation, common_options
 
 

@@ -10,14 +10,14 @@ from http import HTTPStatus
 
 from aiohttp import web
 
-from ..operations import status
-from ..operations.audit import Audit
+from ..operations.audit.trail import Audit
+from ..operations.environment.services import Services
 from ..operations.errors import InvalidRequest, ServiceUnavailable
-from ..operations.failed_messages import Selection
-from ..operations.once_keys import FINISHED, SEND_AGAIN
-from ..operations.pending import change_each
-from ..operations.resubmission import Discard, Disposition, Resubmission, Result
-from ..operations.services import Services
+from ..operations.failed_messages.model import Selection
+from ..operations.failed_messages.resubmission import Discard, Disposition, Resubmission, Result
+from ..operations.status.report import SOURCES
+from ..operations.stuck_work.once_keys import FINISHED, SEND_AGAIN
+from ..operations.stuck_work.pending import change_each
 from .forms import edit_of, filters_of, matching
 from .pending_operations import OPERATIONS, resolution
 from .previews import Preview, Previews
@@ -66,7 +66,7 @@ class Actions:
 
     async def _preview_messages(self, request: web.Request) -> web.Response:
         form, preview = await request.post(), await _preview_of(request)
-        source, filters = status.SOURCES[preview.section](self._services), filters_of(form)
+        source, filters = SOURCES[preview.section](self._services), filters_of(form)
         if "listed" in form:
             found = [message.name for message in await matching(self._services, source, filters)]
         else:
@@ -88,7 +88,7 @@ class Actions:
                 outcome = each.outcome.label(dry_run=not audit)
                 rows.append(Row(each.name, outcome, each.why or each.detail, each.outcome.removes, each.diff))
 
-            source = status.SOURCES[section](services)
+            source = SOURCES[section](services)
             work = (
                 Discard(services=services, source=source, audit=audit)
                 if action == "discard"
@@ -138,7 +138,7 @@ class Actions:
 
         If the action fails partway, the page still shows the results up to that point.
         """
-        plan = (self._plan_for_messages if preview.section in status.SOURCES else self._plan_for_pending)(preview)
+        plan = (self._plan_for_messages if preview.section in SOURCES else self._plan_for_pending)(preview)
         rows, code, error, plan_id = list[Row](), int(HTTPStatus.OK), "", None
         try:
             await plan.run(audit or await Audit.begin(self._services, None, dry_run=True), rows)

@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from datetime import timedelta
 from typing import Self
 
-from ..operations.history import Event
+from ..operations.history.collection import Event
 
 _LEFT, _LANE, _TOP, _ROW = 210, 190, 30, 30
 """In pixels: the left margin, the width of a lane, the top margin and the height of an event."""

@@ -11,10 +11,10 @@ from typing import Any
 from aiohttp import web
 
 from ..idempotency.storage.partition_key import PartitionKey
-from ..operations import documents
+from ..operations.database import documents
+from ..operations.database.seeding import put_documents
+from ..operations.environment.services import Services
 from ..operations.errors import Gaps, InvalidRequest, ServiceUnavailable
-from ..operations.seeding import put_documents
-from ..operations.services import Services
 from .rendering import Renderer, explanation
 
 _LIMIT = 100

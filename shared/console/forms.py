@@ -5,11 +5,11 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Self
 
-from ..operations.edits import Edit
+from ..operations.environment.services import Services
 from ..operations.errors import Gaps, InvalidRequest
-from ..operations.failed_messages import FailedMessage, FailedMessages, Selection
-from ..operations.selection import find_selected
-from ..operations.services import Services
+from ..operations.failed_messages.edits import Edit
+from ..operations.failed_messages.model import FailedMessage, FailedMessages, Selection
+from ..operations.failed_messages.selection import find_selected
 
 MAX_BODY = 2**20
 """The largest body, in bytes, that a page shows in full and allows to be edited."""

@@ -13,16 +13,20 @@ from itertools import chain
 
 from aiohttp import web
 
-from ..operations import once_queues, originals, outbox, status, traffic
-from ..operations.causes import where_to_look
-from ..operations.dev_tracebacks import read_tracebacks
-from ..operations.duplicates import duplicates
+from ..operations.audit import originals
+from ..operations.dev.tracebacks import read_tracebacks
+from ..operations.environment.services import Services
 from ..operations.errors import Gaps, InvalidRequest
-from ..operations.failed_messages import FailedMessage, displayed, open_by_name
-from ..operations.history import UNKNOWN, History, history
-from ..operations.remedies import next_step
-from ..operations.resolver import actions_of
-from ..operations.services import Services
+from ..operations.failed_messages import once_queues
+from ..operations.failed_messages.causes import where_to_look
+from ..operations.failed_messages.model import FailedMessage, displayed, open_by_name
+from ..operations.failed_messages.remedies import next_step
+from ..operations.history.collection import UNKNOWN, History, history
+from ..operations.history.duplicates import duplicates
+from ..operations.history.resolver import actions_of
+from ..operations.status import traffic
+from ..operations.status.report import PENDING, SOURCES, report, with_next_steps
+from ..operations.stuck_work import outbox
 from .chart import Chart
 from .diagram import Diagram
 from .documents import DocumentPages
@@ -79,7 +83,7 @@ class Pages:
     async def _overview(self, request: web.Request) -> web.Response:
         services, gaps, now = self._services, Gaps(), datetime.now(UTC)
         found, consumers, unsent, shares = await asyncio.gather(
-            status.report(services, gaps),
+            report(services, gaps),
             traffic.traffic(services, now, gaps),
             gaps.collect(asyncio.gather(outbox.oldest_unsent(services))),
             duplicates(services),
@@ -112,7 +116,7 @@ class Pages:
 
     async def _messages(self, request: web.Request) -> web.Response:
         filters, gaps = filters_of(request.query), Gaps()
-        found = await matching(self._services, status.SOURCES[section_of(request)](self._services), filters, gaps)
+        found = await matching(self._services, SOURCES[section_of(request)](self._services), filters, gaps)
         consumers = {
             *self._services.consumers,
             *self._once_names(request),
@@ -129,7 +133,7 @@ class Pages:
         return self._render(request, "messages.html", values)
 
     async def _message(self, request: web.Request) -> web.Response:
-        source, draft = status.SOURCES[section_of(request)](self._services), await request.post()
+        source, draft = SOURCES[section_of(request)](self._services), await request.post()
         asked = {**draft, **request.query}
         opened = await open_by_name(source, str(asked.get("name", "")))
         message, delivery = opened.failed, opened.delivery
@@ -163,11 +167,11 @@ class Pages:
         filters = {name: request.query.get(name, "") for name in ("consumer", "reason")}
         found = [
             item
-            for item in await status.PENDING[section](self._services)
+            for item in await PENDING[section](self._services)
             if filters["consumer"] in ("", item.owner) and filters["reason"] in ("", item.state)
         ]
         page = Page.of(sorted(found, key=lambda item: item.since), request)
-        shown = await status.with_next_steps(self._services, section, page.rows, gaps)
+        shown = await with_next_steps(self._services, section, page.rows, gaps)
         items = [(item, offered(section, item)) for item in shown]
         return self._render(request, "pending.html", {"gaps": gaps, "filters": filters, "page": page, "items": items})
 

@@ -14,10 +14,10 @@ from aiohttp.typedefs import Handler
 from jinja2 import Environment, PackageLoader, StrictUndefined
 from markupsafe import Markup
 
-from ..operations.causes import cause_of
-from ..operations.effects import unresolved
+from ..operations.environment.target import Target
 from ..operations.errors import Gaps, InvalidRequest, ServiceUnavailable
-from ..operations.target import Target
+from ..operations.failed_messages.causes import cause_of
+from ..operations.stuck_work.effects import unresolved
 from ..operations.text import age, escaped, labelled, moment, tally
 from .auth import Auth
 from .steps import control_of

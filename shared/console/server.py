@@ -7,7 +7,7 @@ from pathlib import Path
 
 from aiohttp import web
 
-from ..operations.services import Services
+from ..operations.environment.services import Services
 from ..operations.text import shell_words
 from .actions import Actions
 from .auth import Auth

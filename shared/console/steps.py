@@ -4,8 +4,8 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from itertools import takewhile
 
-from ..operations.pending import Step
-from ..operations.status import PENDING, SOURCES
+from ..operations.status.report import PENDING, SOURCES
+from ..operations.stuck_work.pending import Step
 
 _FIELDS = {"--consumer": "consumer", "--reason": "reason", "--cause": "text", "--to": "to"}
 """The form field for each option of `resubmit` that a step for several messages can have."""

@@ -9,9 +9,9 @@ from dataclasses import replace
 from itertools import count
 
 from shared.cli.main import main
-from shared.operations.dead_letters import DeadLetters
-from shared.operations.failed_messages import FailedMessage, OpenMessage
-from shared.operations.status import SOURCES
+from shared.operations.failed_messages.dead_letters import DeadLetters
+from shared.operations.failed_messages.model import FailedMessage, OpenMessage
+from shared.operations.status.report import SOURCES
 
 REMOVED_BEFORE_KILL = 600
 """The number of messages that the command removes from the dead-letter queue before it is killed."""

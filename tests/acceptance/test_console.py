@@ -8,8 +8,8 @@ from aiohttp.test_utils import TestClient, TestServer
 import function_app
 from shared.console.auth import Auth
 from shared.console.server import site
-from shared.operations.services import Services
-from shared.operations.target import Target
+from shared.operations.environment.services import Services
+from shared.operations.environment.target import Target
 from tests.browser import CHROMIUM, browser
 from tests.event_batches import movement_body
 from tests.examples import place_order_body

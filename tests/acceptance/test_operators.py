@@ -11,10 +11,10 @@ from azure.servicebus.aio import ServiceBusClient
 
 from shared.idempotency import DeduplicationKey, Fingerprint, Marker, Uncertain
 from shared.idempotency.markers.claims import Claim, EffectRecord
-from shared.operations.dead_letters import DeadLetters
 from shared.operations.errors import ServiceUnavailable
-from shared.operations.failed_messages import FailedMessage, OpenMessage
-from shared.operations.status import SOURCES
+from shared.operations.failed_messages.dead_letters import DeadLetters
+from shared.operations.failed_messages.model import FailedMessage, OpenMessage
+from shared.operations.status.report import SOURCES
 from tests import examples
 from tests.event_batches import movement_body
 from tests.examples import place_order_body

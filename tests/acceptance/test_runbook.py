@@ -21,10 +21,10 @@ from local.stack.host import start_host
 from local.stack.launcher import ROOT, Launcher
 from shared.app import Trigger, declarations_of
 from shared.idempotency import Create, Delivery, Reason
-from shared.operations.checkpoints import readings
-from shared.operations.remedies import REMEDIES
-from shared.operations.services import Services
-from shared.operations.target import Target
+from shared.operations.environment.services import Services
+from shared.operations.environment.target import Target
+from shared.operations.failed_messages.remedies import REMEDIES
+from shared.operations.status.checkpoints import readings
 from tests.hotel import app, booking
 from tests.terminal import Terminal, side_by_side, with_reason
 

@@ -8,8 +8,8 @@ from pydantic import create_model
 
 from shared.app import DeclarationError, IdempotentApp, Runtime
 from shared.idempotency import Delivery, Duplicate, Effect, Processed, Stale, TransientFailure, Versions
-from shared.operations.identification import key_of
-from shared.operations.remedies import next_step
+from shared.operations.failed_messages.identification import key_of
+from shared.operations.failed_messages.remedies import next_step
 
 from .releases import Releases, deliver, post
 

@@ -32,10 +32,10 @@ from shared.idempotency import (
 from shared.idempotency.diagnostics.mistakes import warn_once
 from shared.idempotency.identity.identification import partition_of
 from shared.operations.errors import InvalidRequest
-from shared.operations.identification import deliveries_of, key_of
-from shared.operations.key_changes import compare_keys
-from shared.operations.key_records import key_records
-from shared.operations.prediction import Advice, predict, read_only
+from shared.operations.failed_messages.identification import deliveries_of, key_of
+from shared.operations.failed_messages.prediction import Advice, predict, read_only
+from shared.operations.project.key_changes import compare_keys
+from shared.operations.project.key_records import key_records
 from shared.operations.replay.files import files_at
 from shared.operations.replay.journal import Journal
 from shared.operations.replay.lines import LineReader

@@ -5,7 +5,7 @@ import pytest
 
 from shared.app import DeclarationError, IdempotentApp, IdempotentBlueprint, Service, Topology
 from shared.idempotency import Effect, Reason
-from shared.operations.topology_file import plan_update
+from shared.operations.project.topology_file import plan_update
 from shared.testing import Harness
 
 

@@ -11,7 +11,7 @@ import pytest
 import yaml
 
 from shared.operations.errors import InvalidRequest
-from shared.operations.scaffold import source_from
+from shared.operations.project.scaffold import source_from
 from tests.infra.arm import Deployment
 from tests.infra.compiler import compile_bicep
 from tests.infra.package import azd_ignores, core_tools_ignores, kept

@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from local.dev.debug_port import USUAL_PORT
-from shared.operations.launch_configuration import has_configuration
+from shared.operations.project.launch_configuration import has_configuration
 from tests.infra.tree import ROOT
 
 FILE = Path(".vscode/launch.json")

@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from shared.operations import versions
-from shared.operations.scaffold import PACKAGE
+from shared.operations.project import versions
+from shared.operations.project.scaffold import PACKAGE
 
 WHEEL = "idempotent_consumers-1.0-py3-none-any.whl"
 PYDANTIC = f"pydantic=={metadata.version('pydantic')}"

@@ -16,7 +16,6 @@ from unittest.mock import AsyncMock
 
 import azure.functions as func
 import pytest
-from shared.topology import Topology
 
 import shared.idempotency as lib
 from local.cosmos import Cosmos
@@ -24,6 +23,7 @@ from shared.retail.orders import PlaceOrder
 from shared.stores.late import LateStore
 from shared.stores.memory import MemoryStore
 from shared.telemetry import Telemetry
+from shared.topology import Topology
 from shared.transports import http_resource, service_bus
 from tests.compat.program import INBOX, deliver, event, nothing, text, word
 from tests.compat.recorded import RELEASES, ROOT, blocks_of, files_of, files_under

@@ -18,11 +18,11 @@ from azure.servicebus import ServiceBusMessage
 from shared.console.auth import Auth
 from shared.console.dev_session import DevSession
 from shared.console.server import serving_dev, site
-from shared.operations.audit import find_actions
-from shared.operations.failed_messages import Selection
-from shared.operations.parked import ParkedEvents
+from shared.operations.audit.trail import find_actions
+from shared.operations.failed_messages.model import Selection
+from shared.operations.failed_messages.parked import ParkedEvents
+from shared.operations.status.traffic import Traffic
 from shared.operations.text import shell_words
-from shared.operations.traffic import Traffic
 from tests.hotel import booking
 
 HOSTILE = "<script>alert(1)</script>\"'&/placed"
@@ -51,7 +51,7 @@ async def no_traffic(*_: object) -> tuple[()]:
 
 @pytest.fixture
 def operator(monkeypatch: pytest.MonkeyPatch) -> Operator:
-    monkeypatch.setattr("shared.operations.traffic.traffic", no_traffic)
+    monkeypatch.setattr("shared.operations.status.traffic.traffic", no_traffic)
     return Operator()
 
 
@@ -139,7 +139,7 @@ async def test_the_overview_shows_traffic_without_application_insights(hotel, op
     async def traffic(*_: object) -> list[Traffic]:
         return [Traffic("bookings", 6.0, "for 3 h")]
 
-    monkeypatch.setattr("shared.operations.traffic.traffic", traffic)
+    monkeypatch.setattr("shared.operations.status.traffic.traffic", traffic)
     await operator.sign_in(client)
     cells = re.findall(r"<td[^>]*>(.*?)</td>", await (await client.get("/")).text())
     assert cells == ["6.0", "", "not configured", "for 3 h"]

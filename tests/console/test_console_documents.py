@@ -8,8 +8,8 @@ import pytest
 from aiohttp.test_utils import TestClient, TestServer
 
 from shared.console.server import site
-from shared.operations.documents import read_document
-from shared.operations.target import Target
+from shared.operations.database.documents import read_document
+from shared.operations.environment.target import Target
 
 from .test_console import Operator
 

@@ -12,8 +12,8 @@ from azure.servicebus import ServiceBusMessage
 from shared.console.auth import Auth
 from shared.console.server import serving, site
 from shared.idempotency import Processed, Rejected
-from shared.operations.dead_letters import DeadLetters
 from shared.operations.errors import ServiceUnavailable
+from shared.operations.failed_messages.dead_letters import DeadLetters
 from tests.browser import CHROMIUM, browser
 from tests.hotel import booking
 
@@ -150,7 +150,7 @@ async def test_a_session_is_unblocked(hotel, console):
 
 
 async def test_an_outbox_message_is_parked_sent_and_discarded(hotel, console, monkeypatch):
-    monkeypatch.setattr("shared.operations.outbox._LATE_AFTER", timedelta(minutes=-1))
+    monkeypatch.setattr("shared.operations.stuck_work.outbox._LATE_AFTER", timedelta(minutes=-1))
     await hotel.deliver(booking("1", confirm=True), "m")
     for action in ("give-up", "send", "give-up", "discard"):
         await console.press(f"/outbox/{action}")

@@ -4,8 +4,8 @@ import pytest
 
 from shared.app import IdempotentApp, Runtime
 from shared.host_rules.app_settings import connection_name, connection_settings, find_setting
-from shared.operations.services import Services
-from shared.operations.target import Target
+from shared.operations.environment.services import Services
+from shared.operations.environment.target import Target
 
 
 @pytest.mark.parametrize(

@@ -7,7 +7,7 @@ import pytest
 
 from shared.app.infrastructure.limits import UNLIMITED_TTL
 from shared.app.infrastructure.topology import Topology
-from shared.operations.templates import template_problems
+from shared.operations.project.templates import template_problems
 
 from .arm import Deployment
 from .compiler import compile_bicep

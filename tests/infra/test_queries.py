@@ -16,7 +16,9 @@ from .tree import INFRA, ROOT, at, files, text
 
 FILES = files()
 QUERIES = {path.stem + f" ({path.parent.name})": path for path in sorted((INFRA / "queries").rglob("*.kql"))}
-QUERIES |= {f"{path.stem} (console)": path for path in sorted((ROOT / "shared/operations/queries").glob("*.kql"))}
+QUERIES |= {
+    f"{path.stem} (console)": path for path in sorted((ROOT / "shared/operations/environment/queries").glob("*.kql"))
+}
 TOPOLOGY = Topology.read(ROOT / "topology.json")
 HUBS = TOPOLOGY.event_hubs
 ALERTS = FILES["log-alerts"].variables["logAlerts"]

@@ -12,8 +12,8 @@ from urllib.parse import urlencode
 
 import pytest
 
-from shared.operations.settings_file import read_object
-from shared.operations.target import DEV_SETTINGS
+from shared.operations.environment.settings_file import read_object
+from shared.operations.environment.target import DEV_SETTINGS
 from tests.distribution.terminal import Terminal
 from tests.support.dev import ROOT, TIMEOUT_SECONDS, running_dev
 

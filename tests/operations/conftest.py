@@ -19,10 +19,10 @@ from local.stack.azurite import start_azurite
 from local.stack.launcher import Launcher
 from shared.app import declarations_of
 from shared.idempotency import Delivery, Reason
-from shared.operations.failed_messages import Selection
-from shared.operations.parked import ParkedEvents
-from shared.operations.services import Services
-from shared.operations.target import Target
+from shared.operations.environment.services import Services
+from shared.operations.environment.target import Target
+from shared.operations.failed_messages.model import Selection
+from shared.operations.failed_messages.parked import ParkedEvents
 from shared.transports.parking import ParkedEvent, Position
 from tests.hotel import app
 from tests.terminal import Terminal

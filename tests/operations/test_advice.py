@@ -8,8 +8,8 @@ import pytest
 from azure.servicebus import ServiceBusMessage
 
 from shared.idempotency import Delivery, Effect, Processed
-from shared.operations.live.problems import FAILING, Inspection, Live, Problem
-from shared.operations.pending import Step
+from shared.operations.status.problems import FAILING, Inspection, Live, Problem
+from shared.operations.stuck_work.pending import Step
 from tests.hotel import booking
 from tests.operations.test_history import reject
 from tests.terminal import WHY, run, with_reason
@@ -60,15 +60,15 @@ async def test_a_message_whose_id_the_code_now_finds_is_resubmitted_unchanged(ho
 
 
 async def test_a_group_is_not_resubmitted_beyond_retention(hotel, monkeypatch):
-    monkeypatch.setattr("shared.operations.remedies.retention_of", lambda _: timedelta(microseconds=1))
+    monkeypatch.setattr("shared.operations.failed_messages.remedies.retention_of", lambda _: timedelta(microseconds=1))
     await dead_letter(hotel, "Refused", *bookings(1, 1))
     assert await commands(hotel) == [(2, "show bookings:1")]
     assert "--beyond-retention" in (await hotel.cli("dead-letters", "show", "bookings:1")).out
 
 
 async def test_the_names_and_the_examined_messages_are_limited(hotel, monkeypatch):
-    monkeypatch.setattr("shared.operations.grouping.MAX_NAMES_SHOWN", 2)
-    monkeypatch.setattr("shared.operations.status.MAX_EXAMINED", 4)
+    monkeypatch.setattr("shared.operations.failed_messages.grouping.MAX_NAMES_SHOWN", 2)
+    monkeypatch.setattr("shared.operations.status.report.MAX_EXAMINED", 4)
     await dead_letter(hotel, "Malformed", *bookings("x", 1, 1, 1, "x"))
     assert (await commands(hotel))[1] == (4, "resubmit bookings:2 bookings:3")
 
@@ -108,7 +108,9 @@ async def test_the_reason_why_a_result_was_not_stored_is_shown(hotel, monkeypatc
 
     consumer = replace(hotel.services.consumers["bookings"].consumer, handler=handler, effects=[Effect(name="charge")])
     await consumer.consume(Delivery(source="bookings", message_id="m", body=booking("7")))
-    monkeypatch.setattr("shared.operations.effects.datetime", Mock(now=lambda zone: datetime.now(zone) + timedelta(1)))
+    monkeypatch.setattr(
+        "shared.operations.stuck_work.effects.datetime", Mock(now=lambda zone: datetime.now(zone) + timedelta(1))
+    )
     [item] = (await hotel.cli.json("effects", "list", code=1))["items"]
     assert item["calls"][0]["detail"] in (await hotel.cli("status")).out
 
@@ -149,7 +151,9 @@ async def test_an_uncommitted_message_is_not_listed_while_it_is_listed_as_failin
     await hotel.cli.json("effects", "resolve", "m1", "m2", "m3", "charge", "--not-done", *WHY)
     failing = Problem("bookings", FAILING, 2, datetime.now(UTC), "Down.", Step("Wait.", ("doctor",)), "m1", ["m3"])
     monkeypatch.setattr(Inspection, "live", AsyncMock(return_value=Live([failing])))
-    monkeypatch.setattr("shared.operations.effects.datetime", Mock(now=lambda zone: datetime.now(zone) + timedelta(1)))
+    monkeypatch.setattr(
+        "shared.operations.stuck_work.effects.datetime", Mock(now=lambda zone: datetime.now(zone) + timedelta(1))
+    )
     listed = [(each["reason"], each["count"], each["message_id"]) for each in await groups(hotel)]
     assert listed == [("failing", 2, "m1"), ("uncommitted message", 1, "m2")]
 

@@ -11,7 +11,7 @@ import pytest
 
 from local.monitor import Monitor
 from shared.idempotency import Create
-from shared.operations.audit import Audit, Subject, find_actions
+from shared.operations.audit.trail import Audit, Subject, find_actions
 from shared.operations.errors import Gaps, ServiceUnavailable
 from tests.hotel import booking
 from tests.terminal import WHY

@@ -6,8 +6,8 @@ import pytest
 from aiohttp import web
 
 from shared.idempotency import Create, TransientFailure
-from shared.operations.services import Services
-from shared.operations.target import Target
+from shared.operations.environment.services import Services
+from shared.operations.environment.target import Target
 from shared.parking.reading import BUSY_RETRIES
 from tests.hotel import booking
 from tests.table_proxy import table_proxy

@@ -9,8 +9,8 @@ from io import StringIO
 
 import pytest
 
-from shared.operations.audit import find_actions
-from shared.operations.target import Target
+from shared.operations.audit.trail import find_actions
+from shared.operations.environment.target import Target
 from tests.hotel import booking
 from tests.terminal import WHY, run
 

@@ -14,8 +14,8 @@ from local.service_bus import ServiceBus
 from shared.app import declarations_of
 from shared.operations.doctor import database, event_hubs, guarantees, service_bus
 from shared.operations.doctor.checks import run_check
-from shared.operations.services import Services
-from shared.operations.target import Target
+from shared.operations.environment.services import Services
+from shared.operations.environment.target import Target
 from shared.relay.administration import administration
 from shared.relay.namespace import KeyedNamespace
 from tests import hotel

@@ -13,8 +13,8 @@ from shared.app import IdempotentApp, Topology, declarations_of
 from shared.idempotency import Holding, Versions
 from shared.operations.doctor import retries
 from shared.operations.doctor.checks import run_check
-from shared.operations.services import Services
-from shared.operations.target import Target
+from shared.operations.environment.services import Services
+from shared.operations.environment.target import Target
 from shared.relay.administration import administration
 from shared.relay.namespace import KeyedNamespace
 from tests.app.bank import deposit

@@ -9,10 +9,10 @@ from dataclasses import replace
 import pytest
 
 from shared.idempotency import Create, Duplicate, Processed
-from shared.operations import documents, seeding
+from shared.operations.database import documents, seeding
+from shared.operations.environment.services import Services
+from shared.operations.environment.target import Target
 from shared.operations.errors import Gaps, InvalidRequest
-from shared.operations.services import Services
-from shared.operations.target import Target
 from tests.terminal import Terminal, run
 
 APP = "tests.operations.documents_app:app"

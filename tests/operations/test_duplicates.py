@@ -17,10 +17,10 @@ from azure.core.credentials_async import AsyncTokenCredential
 from azure.core.exceptions import ClientAuthenticationError
 
 from local.monitor import INSTRUMENTATION_KEY, Monitor
-from shared.operations import insights
-from shared.operations.duplicates import duplicates
-from shared.operations.services import Services
-from shared.operations.target import Target, is_local
+from shared.operations.environment import insights
+from shared.operations.environment.services import Services
+from shared.operations.environment.target import Target, is_local
+from shared.operations.history.duplicates import duplicates
 from tests import hotel
 
 LOCAL = {"AzureWebJobsStorage": "UseDevelopmentStorage=true"}
@@ -61,7 +61,7 @@ class FakeCredential(AsyncTokenCredential):
 def user(monkeypatch: pytest.MonkeyPatch) -> FakeCredential:
     """Replace the sign-in, so that no test looks for a real credential."""
     credential = FakeCredential("good")
-    for module in ("shared.operations.services", "shared.app.wiring.clients"):
+    for module in ("shared.operations.environment.services", "shared.app.wiring.clients"):
         monkeypatch.setattr(f"{module}.DefaultAzureCredential", lambda: credential)
     return credential
 

@@ -10,10 +10,10 @@ import pytest
 from local.cosmos.service import Cosmos
 from shared.cli.invocation import Invocation
 from shared.cli.output import Output
-from shared.operations.audit import Audit, find_actions
+from shared.operations.audit.trail import Audit, find_actions
+from shared.operations.environment.services import Services
+from shared.operations.environment.target import DEV_SETTINGS, Target, connections_in, find_target
 from shared.operations.errors import InvalidRequest
-from shared.operations.services import Services
-from shared.operations.target import DEV_SETTINGS, Target, connections_in, find_target
 from tests.hotel import app, booking
 from tests.terminal import run, with_reason
 

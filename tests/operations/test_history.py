@@ -11,8 +11,8 @@ import pytest
 from azure.servicebus import ServiceBusMessage
 
 from shared.idempotency import Create, Effect, Refused, Replace
-from shared.operations.causes import cause_of
-from shared.operations.timeline import Event, in_causal_order
+from shared.operations.failed_messages.causes import cause_of
+from shared.operations.history.timeline import Event, in_causal_order
 from shared.parking.reading import ParkedRows
 from tests.hotel import booking
 from tests.terminal import WHY
@@ -23,7 +23,7 @@ TRACE_ID = "4bf92f3577b34da6a3ce929d0e0e4736"
 @pytest.fixture
 def leases_ended():
     """`effects list` shows a resolved message only after its last worker's lease."""
-    with patch("shared.operations.effects.datetime") as clock:
+    with patch("shared.operations.stuck_work.effects.datetime") as clock:
         clock.now.return_value = datetime.now(UTC) + timedelta(hours=1)
         yield
 
@@ -196,7 +196,7 @@ async def test_a_correlation_id_finds_the_whole_history(hotel):
 async def test_an_incomplete_search_is_reported_only_for_a_container_that_is_too_large(hotel, monkeypatch):
     await reject(hotel, booking("7", fault="Declined"))
     assert "searched in the newest" not in str(await hotel.cli("explain", "unknown"))
-    monkeypatch.setattr("shared.operations.markers._MAX_UNINDEXED", 0)
+    monkeypatch.setattr("shared.operations.database.markers._MAX_UNINDEXED", 0)
     assert "searched in the newest" in str(await hotel.cli("explain", "unknown"))
 
 

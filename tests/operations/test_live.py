@@ -35,16 +35,15 @@ from shared.idempotency import (
     UnitOfWork,
 )
 from shared.idempotency.supervision.attempt_records import AttemptRecords
-from shared.operations import app_health
 from shared.operations.doctor import app as doctor_app
 from shared.operations.doctor.checks import run_check
+from shared.operations.environment.services import Services
+from shared.operations.environment.target import find_target
 from shared.operations.errors import Gaps
-from shared.operations.identification import key_of
-from shared.operations.live import backlog, problems
-from shared.operations.live.message_state import attempts_of
-from shared.operations.services import Services
-from shared.operations.status import report
-from shared.operations.target import find_target
+from shared.operations.failed_messages.identification import key_of
+from shared.operations.status import app_health, backlog, problems
+from shared.operations.status.message_state import attempts_of
+from shared.operations.status.report import report
 from shared.operations.text import plain
 from shared.telemetry import logs
 from tests.terminal import run

@@ -23,8 +23,8 @@ from shared.idempotency import (
     UnitOfWork,
 )
 from shared.idempotency.outbox.stored_messages import Unsent
-from shared.operations.dev_deliveries import DevDeliveries
-from shared.operations.identification import deliveries_of
+from shared.operations.dev.deliveries import DevDeliveries
+from shared.operations.failed_messages.identification import deliveries_of
 from shared.transports.parking import ParkedEvent, Position
 from tests.terminal import WHY, with_reason
 

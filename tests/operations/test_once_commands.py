@@ -21,10 +21,10 @@ from local.cosmos.service import Cosmos
 from local.service_bus import ServiceBus
 from shared.app import IdempotentApp, Runtime
 from shared.idempotency import Claims
-from shared.operations.live.queues import queue_client
-from shared.operations.live.sources import Kind, Source, connected
-from shared.operations.services import Services
-from shared.operations.target import Target
+from shared.operations.environment.services import Services
+from shared.operations.environment.sources import Kind, Source, connected
+from shared.operations.environment.target import Target
+from shared.operations.status.queues import queue_client
 from tests.terminal import WHY, Terminal, with_reason
 
 TOPOLOGY = {"database": "shop", "queues": {"refunds": {}}, "containers": {"keys": {"partitionKeyPath": "/owner"}}}

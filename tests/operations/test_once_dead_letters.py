@@ -17,8 +17,8 @@ from azure.servicebus.aio import ServiceBusClient
 from local.service_bus import ServiceBus
 from shared.app import IdempotentApp
 from shared.console.server import site
-from shared.operations.services import Services
-from shared.operations.target import Target
+from shared.operations.environment.services import Services
+from shared.operations.environment.target import Target
 from tests.console.test_console import Operator
 from tests.terminal import WHY, Terminal, with_reason
 

@@ -22,7 +22,7 @@ async def test_a_finished_call_shows_its_result(shop):  # noqa: F811
 async def test_a_claimed_key_is_running_until_its_lease_ends(shop, minutes, state):  # noqa: F811
     before = datetime.now(UTC)
     await shop.deliver("item", id="a", crash=True)
-    with patch("shared.operations.marker_events.datetime") as clock:
+    with patch("shared.operations.history.marker_events.datetime") as clock:
         clock.now.return_value = (before if minutes < 0 else datetime.now(UTC)) + timedelta(minutes=minutes)
         [event] = (await history(shop)).values()
     assert (event["what"], event["time_known"]) == (state, state == "running")

@@ -9,7 +9,7 @@ import pytest
 
 from shared.cli.group import group
 from shared.idempotency import Reason
-from shared.operations.remedies import REMEDIES
+from shared.operations.failed_messages.remedies import REMEDIES
 from tests.infra.tree import INFRA
 
 PAGE = (Path(__file__).parents[2] / "docs/operations.md").read_text()

@@ -5,7 +5,7 @@ from datetime import UTC, datetime
 import pytest
 
 from shared.idempotency import Create, Processed, Reason, Rejected, Replace
-from shared.operations import outbox
+from shared.operations.stuck_work import outbox
 from tests.hotel import booking
 from tests.terminal import WHY, with_reason
 

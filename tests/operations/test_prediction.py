@@ -17,7 +17,7 @@ from shared.idempotency import (
     lift_refusal,
     open_claims,
 )
-from shared.operations.prediction import Advice, predict, read_only
+from shared.operations.failed_messages.prediction import Advice, predict, read_only
 from shared.operations.text import with_arguments
 from shared.stores.memory import MemoryStore
 from tests import examples, hotel

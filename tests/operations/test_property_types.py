@@ -14,7 +14,7 @@ from local.amqp.values import Char, Symbol, Timestamp
 from local.event_hubs import EventHubs
 from local.host.listeners.dotnet_properties import application_properties
 from shared.idempotency import Delivery, Reason
-from shared.operations.amqp_values import decoded
+from shared.operations.failed_messages.amqp_values import decoded
 from shared.transports.parking import ParkedEvent, Position
 from tests.amqp_types import ENCODED, RECEIVED, UNDECODABLE, UNKNOWN_DESCRIBED, message, receive, send, typed
 from tests.captured import captured

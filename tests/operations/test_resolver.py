@@ -17,7 +17,7 @@ from azure.servicebus import ServiceBusMessage
 from local.monitor import Monitor
 from shared.app import IdempotentApp, Topology
 from shared.idempotency import DeduplicationKey, Delivery, Reason, Retrying, StillRunning, UnitOfWork, once
-from shared.operations.resolver import keys_of
+from shared.operations.history.resolver import keys_of
 from shared.transports.parking import ParkedEvent, Position
 from tests.listening import raised
 from tests.terminal import WHY
@@ -67,7 +67,7 @@ def module(monkeypatch):
 @pytest.fixture
 async def depot(module, hotel, monkeypatch, tmp_path, caplog):
     caplog.set_level(logging.INFO, "idempotency")
-    monkeypatch.setattr("shared.operations.audit_log.export_to", lambda *_, **__: None)  # It would outlive the test.
+    monkeypatch.setattr("shared.operations.audit.log.export_to", lambda *_, **__: None)  # It would outlive the test.
     for name, value in hotel.cli.settings.items():
         monkeypatch.setenv(name, value)
     async with Monitor.serving(directory=tmp_path) as monitor:

@@ -13,14 +13,14 @@ from azure.servicebus.exceptions import MessageLockLostError
 
 from local.service_bus import ServiceBus
 from shared.app import Service
-from shared.operations import dead_letters
-from shared.operations.audit import Audit
+from shared.operations.audit.trail import Audit
+from shared.operations.environment.services import Services
+from shared.operations.environment.target import Target
 from shared.operations.errors import InvalidRequest
-from shared.operations.failed_messages import Selection
-from shared.operations.parked import ParkedEvents
-from shared.operations.resubmission import Resubmission
-from shared.operations.services import Services
-from shared.operations.target import Target
+from shared.operations.failed_messages import dead_letters
+from shared.operations.failed_messages.model import Selection
+from shared.operations.failed_messages.parked import ParkedEvents
+from shared.operations.failed_messages.resubmission import Resubmission
 from shared.transports.resubmission import MESSAGE_ID
 from tests.hotel import app, booking
 from tests.operations.conftest import TIME_TO_LIVE
@@ -126,7 +126,7 @@ async def test_a_webhook_event_that_fails_again_stays_parked(hotel):
 
 
 async def test_an_interrupted_command_finishes_its_batch(hotel, monkeypatch):
-    monkeypatch.setattr("shared.operations.parked._BATCH", 1)
+    monkeypatch.setattr("shared.operations.failed_messages.parked._BATCH", 1)
     for id in "ab":
         await hotel.park(booking("1"), id)
     source, results, write = ParkedEvents(hotel.services), [], hotel.services.write_row

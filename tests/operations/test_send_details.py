@@ -16,13 +16,13 @@ from shared.cli.output import Output
 from shared.cli.send_results import show_results
 from shared.idempotency import Delivery, Processed
 from shared.idempotency.processing import pipeline
-from shared.operations import dev_recorder
-from shared.operations.dev_commits import Recording
-from shared.operations.dev_deliveries import Commit, Published, Result, Written
-from shared.operations.dev_loading import is_loading, wait_until_loaded
-from shared.operations.dev_timers import Timer, TimerRuns, scheduled_time
+from shared.operations.dev import recorder
+from shared.operations.dev.commits import Recording
+from shared.operations.dev.deliveries import Commit, Published, Result, Written
+from shared.operations.dev.loading import is_loading, wait_until_loaded
+from shared.operations.dev.timers import Timer, TimerRuns, scheduled_time
+from shared.operations.environment.target import DEV_SETTINGS
 from shared.operations.errors import InvalidRequest, ServiceUnavailable
-from shared.operations.target import DEV_SETTINGS
 from shared.stores.memory import MemoryStore
 from shared.testing import Harness
 from tests.terminal import run
@@ -59,7 +59,7 @@ def folder(tmp_path, monkeypatch):
     (tmp_path / DEV_SETTINGS).parent.mkdir()
     monkeypatch.setattr(pipeline, "commit_observers", [])
     monkeypatch.setattr(logging.getLogger("idempotency"), "handlers", [])
-    dev_recorder.observe(str(tmp_path), lambda: "invocation")
+    recorder.observe(str(tmp_path), lambda: "invocation")
     return tmp_path
 
 
@@ -108,19 +108,19 @@ async def test_no_body_stays_on_disk(folder, harness):
     await commits(folder, harness.send("add", {"owner": "o"}))
     ended = subprocess.Popen([sys.executable, "-S", "-c", ""])  # noqa: ASYNC220
     ended.wait()
-    (folder / dev_recorder.FOLDER / f"{ended.pid}-killed").touch()
+    (folder / recorder.FOLDER / f"{ended.pid}-killed").touch()
     assert isinstance(await harness.send("add", {"owner": "o"}), Processed)
-    assert list((folder / dev_recorder.FOLDER).iterdir()) == []
+    assert list((folder / recorder.FOLDER).iterdir()) == []
 
 
 @pytest.mark.parametrize("fault", ["did not record", "cannot be read", "cannot be written"])
 async def test_the_outcome_survives_missing_details(folder, fault):
     if fault == "cannot be written":
-        (folder / dev_recorder.FOLDER).touch()
+        (folder / recorder.FOLDER).touch()
     results = [Result("processed", "c", attempt_id="a"), Result("duplicate", "c", attempt_id="b")]
     with Recording(folder, {"c": "items"}) as recording:
         if fault == "cannot be read":
-            next((folder / dev_recorder.FOLDER).iterdir()).write_text("{\n")
+            next((folder / recorder.FOLDER).iterdir()).write_text("{\n")
         await recording.read()
         assert recording.with_commits(results) == results
     assert [fault in note for note in recording.notes] == [True]

@@ -7,14 +7,14 @@ from azure.servicebus import ServiceBusMessage
 
 from shared.app import Service
 from shared.idempotency import Create, Processed
-from shared.operations.dead_letters import DeadLetters
+from shared.operations.environment.services import Services
+from shared.operations.environment.target import Target
 from shared.operations.errors import Gaps, ServiceUnavailable
-from shared.operations.failed_messages import Selection
-from shared.operations.outbox import oldest_unsent
-from shared.operations.remedies import next_step
-from shared.operations.services import Services
-from shared.operations.status import status
-from shared.operations.target import Target
+from shared.operations.failed_messages.dead_letters import DeadLetters
+from shared.operations.failed_messages.model import Selection
+from shared.operations.failed_messages.remedies import next_step
+from shared.operations.status.report import status
+from shared.operations.stuck_work.outbox import oldest_unsent
 from shared.stores.cosmos_errors import read_failure
 from tests.hotel import app, booking
 from tests.terminal import WHY, with_reason

@@ -9,9 +9,9 @@ import pytest
 
 from shared.cli.invocation import Invocation
 from shared.cli.output import Output
+from shared.operations.environment.settings_file import read_settings
+from shared.operations.environment.target import DEV_SETTINGS, Target, find_target
 from shared.operations.errors import InvalidRequest
-from shared.operations.settings_file import read_settings
-from shared.operations.target import DEV_SETTINGS, Target, find_target
 
 SHELL = {"Bus__fullyQualifiedNamespace": "shell.example"}
 

@@ -13,7 +13,7 @@ from azure.servicebus.aio import ServiceBusReceiver, ServiceBusSender
 from azure.servicebus.exceptions import ServiceBusServerBusyError
 
 from local.broker.requests import Requester, Response
-from shared.operations.throttle import Throttle
+from shared.operations.environment.throttle import Throttle
 from shared.testing.fakes.loop import Loop
 from tests.hotel import booking
 from tests.terminal import WHY
@@ -60,7 +60,7 @@ def test_endless_throttling_is_reported():
 
 async def test_every_kind_of_throttled_request_is_retried(hotel, monkeypatch):
     await hotel.dead_letter(*(ServiceBusMessage(booking(str(n)), message_id=f"m{n}") for n in range(MESSAGES)))
-    monkeypatch.setattr("shared.operations.throttle._RETRY_DELAYS", (0.01,) * 3)
+    monkeypatch.setattr("shared.operations.environment.throttle._RETRY_DELAYS", (0.01,) * 3)
     create, peeks, peeked = Requester.__init__, count(1), []
 
     def with_throttling(self, handler, find_responder):

@@ -12,10 +12,10 @@ from azure.servicebus import ServiceBusMessage, ServiceBusMessageState
 
 from shared.app import Runtime
 from shared.console.chart import Chart
+from shared.operations.environment.services import Services
+from shared.operations.environment.target import Target
 from shared.operations.errors import Gaps
-from shared.operations.services import Services
-from shared.operations.target import Target
-from shared.operations.traffic import queued, traffic
+from shared.operations.status.traffic import queued, traffic
 from tests.hotel import app as hotel_app
 
 NOON = datetime(2026, 1, 31, 12, tzinfo=UTC)

@@ -16,8 +16,8 @@ from shared.app.configuration.settings import (
     StorageSettings,
     read_all,
 )
+from shared.operations.environment.settings_file import read_settings
 from shared.operations.errors import InvalidRequest
-from shared.operations.settings_file import read_settings
 from shared.parking.storage_account import KeyedAccount, KeylessAccount, StorageAccount, connect
 from shared.relay.namespace import KeyedNamespace, KeylessNamespace, Namespace
 from shared.stores.cosmos_account import Account

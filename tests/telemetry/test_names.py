@@ -22,7 +22,7 @@ from shared.idempotency import (
     SettlementFailed,
 )
 from shared.idempotency.errors import Contended, Unresolved
-from shared.operations.audit_log import log
+from shared.operations.audit.log import log
 from shared.stores.errors import PartitionFull
 from shared.telemetry.ends import End, cause_of, fault_in, those_behind, waits_for
 from shared.transports.observation import Observe

@@ -6,9 +6,9 @@ from dataclasses import replace
 import pytest
 
 from shared.idempotency import Reason, Rejected, once
-from shared.operations.dev_tracebacks import read_tracebacks
-from shared.operations.failed_messages import FailedMessage
-from shared.operations.target import Target
+from shared.operations.dev.tracebacks import read_tracebacks
+from shared.operations.environment.target import Target
+from shared.operations.failed_messages.model import FailedMessage
 from shared.telemetry import tracebacks
 from tests import examples
 from tests.listening import NOON, Listener, ended, raised, retrying

@@ -11,7 +11,7 @@ from pydantic import BaseModel, BeforeValidator, RootModel, model_validator
 
 from shared.app import IdempotentApp, Runtime
 from shared.idempotency import BodyField, Delivery, Duplicate, EventAttribute, Processed, UnitOfWork
-from shared.operations.identification import deliveries_of
+from shared.operations.failed_messages.identification import deliveries_of
 from shared.operations.replay.capture import CaptureReader
 from shared.operations.replay.inputs import reader_of
 from shared.testing import Harness

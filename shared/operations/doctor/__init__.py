@@ -5,7 +5,7 @@ from collections.abc import Callable
 from itertools import chain
 from pathlib import Path
 
-from ..services import Services
+from ..environment.services import Services
 from . import app, database, event_hubs, guarantees, retries, service_bus
 from .checks import Finding, run_check
 

@@ -6,8 +6,8 @@ from pathlib import Path
 
 from ...app import Service
 from ...host_rules.host_json import read_host_settings
-from ..app_health import State, ask_app
-from ..services import Services
+from ..environment.services import Services
+from ..status.app_health import State, ask_app
 from .checks import Check, CheckFailed, NotChecked, Role
 
 

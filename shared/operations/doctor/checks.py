@@ -9,8 +9,8 @@ from azure.eventhub.exceptions import AuthenticationError
 from azure.servicebus.exceptions import ServiceBusAuthorizationError
 
 from ...app import Service
+from ..environment.services import Services, causes
 from ..errors import InvalidRequest, ServiceUnavailable
-from ..services import Services, causes
 
 # The Event Hubs SDK reports this error condition for a missing event hub or an invalid key.
 _NO_TOKEN = "client-error"  # noqa: S105 - an error code, not a password

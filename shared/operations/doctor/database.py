@@ -14,7 +14,7 @@ from ...app import Service
 from ...app.once.declaration import DEFAULT_TABLE
 from ...idempotency import Conflict, Create, Delete, PreconditionFailed, Replace, Store
 from ...idempotency.storage.partition_key import PartitionKey
-from ..services import Services
+from ..environment.services import Services
 from .checks import Check, CheckFailed, Role
 
 _READER = Role(Service.COSMOS, "Cosmos DB Built-in Data Reader")

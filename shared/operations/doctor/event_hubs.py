@@ -11,9 +11,9 @@ from functools import partial
 from ...app import Service
 from ...parking.reading import ParkedRows
 from ...transports.event_hubs import StreamConsumer
-from ..live.backlog import STALLED_AFTER
-from ..live.hubs import Partition, partitions_of
-from ..services import Services
+from ..environment.services import Services
+from ..status.backlog import STALLED_AFTER
+from ..status.hubs import Partition, partitions_of
 from ..text import age
 from .checks import Check, CheckFailed, Role
 from .retention import outlives

@@ -7,7 +7,7 @@ from ...app import Service, SettingsError
 from ...app.configuration.names import name_settings, resolved_topology
 from ...app.infrastructure.checks import deployment_problems
 from ...app.infrastructure.guarantees import Severity, weaknesses
-from ..services import Services
+from ..environment.services import Services
 from .checks import Check, CheckFailed, CheckWarning, Role
 
 _NO_ROLE = Role(Service.COSMOS, "")

@@ -5,7 +5,7 @@ from functools import partial
 
 from ...app import Declared, Service
 from ...idempotency import RetentionWindow
-from ..prediction import retention_of
+from ..failed_messages.prediction import retention_of
 from .checks import Check, CheckFailed, Role
 
 

@@ -11,7 +11,7 @@ from ...app.wiring.queue_limits import queue_limits
 from ...idempotency import IdempotentConsumer, LatestStateConsumer
 from ...idempotency.retries.policy import RESERVED_DELIVERIES, QueueLimits
 from ...transports.service_bus import PATIENCE, QueueConsumer, SubscriptionConsumer
-from ..services import Services
+from ..environment.services import Services
 from .checks import Check, CheckFailed, CheckWarning
 from .service_bus import OWNER, Ask, read_entity
 

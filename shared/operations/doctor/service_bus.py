@@ -17,8 +17,8 @@ from ...app import Declared, Service
 from ...app.infrastructure.limits import iso_duration
 from ...app.infrastructure.topology import Queue, Rule, Subscription, Topic
 from ...transports.service_bus import QueueConsumer, SubscriptionConsumer
-from ..dead_letters import DeadLetters
-from ..services import Services
+from ..environment.services import Services
+from ..failed_messages.dead_letters import DeadLetters
 from .checks import Check, CheckFailed, Role
 from .retention import outlives
 

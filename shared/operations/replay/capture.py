@@ -15,7 +15,7 @@ from ...idempotency import Delivery
 from ...transports.event_batch import arrivals_of
 from ...transports.event_hubs import StreamConsumer
 from ...transports.parking import Position
-from ..amqp_values import as_json
+from ..failed_messages.amqp_values import as_json
 from .avro import records_in
 from .records import Record
 

@@ -13,8 +13,8 @@ from typing import BinaryIO
 from azure.storage.blob.aio import ContainerClient
 
 from ...app import Service
+from ..environment.services import Services
 from ..errors import InvalidRequest
-from ..services import Services
 from .records import Damaged
 
 _READ_SECONDS = 60

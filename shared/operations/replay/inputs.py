@@ -9,9 +9,9 @@ from ...app.configuration.names import resolve
 from ...app.errors import SettingsError
 from ...transports.event_hubs import StreamConsumer
 from ...transports.service_bus import QueueConsumer, SubscriptionConsumer
-from ..consumer_names import consumer_meant
+from ..environment.consumer_names import consumer_meant
+from ..environment.services import Services
 from ..errors import InvalidRequest
-from ..services import Services
 from .capture import SUFFIX as CAPTURE
 from .capture import CaptureReader, Window
 from .files import File, blobs_at, files_at

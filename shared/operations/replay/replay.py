@@ -31,7 +31,7 @@ from ...idempotency import (
 )
 from ...idempotency.identity.identification import partition_of
 from ..errors import InvalidRequest
-from ..prediction import raised, read_only, retention_of
+from ..failed_messages.prediction import raised, read_only, retention_of
 from .files import File
 from .journal import Journal
 from .records import Damaged, Read, Record

@@ -8,9 +8,9 @@ import pytest
 from shared.app import IdempotentApp
 from shared.idempotency import Delivery, DeliveryEnded, Replace, State, UnitOfWork
 from shared.idempotency.diagnostics.mistakes import warn_once
-from shared.operations.edits import Edit
-from shared.operations.identification import deliveries_of
-from shared.operations.prediction import Advice, predict
+from shared.operations.failed_messages.edits import Edit
+from shared.operations.failed_messages.identification import deliveries_of
+from shared.operations.failed_messages.prediction import Advice, predict
 from shared.testing import Harness
 from shared.transports.cloud_events import deliveries_in
 from shared.transports.resubmission import as_first_sent, producer_properties, sent_again

@@ -3,7 +3,7 @@
 from function_app import app
 from infra.smoke import body_of
 from shared.idempotency import Processed
-from shared.operations.topology_file import plan_update
+from shared.operations.project.topology_file import plan_update
 from shared.testing import Harness
 from tests.infra.tree import ROOT, topology
 

@@ -1,0 +1,70 @@
+"""Saves the original content of edited and discarded messages for the audit trail.
+
+The content goes into a table, not into blobs, because a role that can write this account's blobs could also replace the
+app's code.
+"""
+
+import base64
+import json
+import zlib
+from collections.abc import Mapping
+from typing import Any
+
+from ...idempotency.outbox.stored_messages import UNSENT, Unsent
+from ..environment.services import Services
+from ..failed_messages.model import OpenMessage
+from ..text import plain, public_fields
+
+TABLE = "OperatorOriginals"
+_CHUNK_BYTES = 60_000
+"""The most bytes stored in one row. A binary column in Table storage holds up to 64 KiB."""
+
+
+def snapshot(message: OpenMessage) -> dict[str, Any]:
+    """All of a message's fields, including its body and properties."""
+    delivery = message.delivery
+    content = {
+        "properties": delivery.properties,
+        "encoded_properties": {name: value.hex() for name, value in message.encoded_properties.items()},
+        "encoded_message": message.encoded.hex(),
+        "headers": delivery.headers,
+        "meaning": delivery.meaning,
+        "attributes": dict(delivery.attributes),
+    }
+    return message.details() | {name: value for name, value in content.items() if value} | {"body": delivery.body}
+
+
+def outbox_content(document: Mapping[str, Any]) -> dict[str, Any]:
+    """Decode the message in an outbox document into fields like those of `snapshot`. Other documents give none."""
+    unsent = Unsent.read({**document, UNSENT: 0}, partition="", etag="")
+    if unsent is None or "message" not in document:
+        return {}
+    if (message := unsent.message) is None:
+        note = "The message cannot be decoded. The body is the text of the document's `message` field."
+        return {"destination": unsent.destination, "note": note, "body": str(document["message"]).encode()}
+    fields = {"destination": unsent.destination, **public_fields(message), "properties": dict(message.properties)}
+    content = {name: value for name, value in fields.items() if value}
+    return content | {"body_bytes": len(message.body), "body": message.body}
+
+
+async def save(services: Services, key: str, originals: Mapping[str, Mapping[str, Any]]) -> None:
+    """Save the original content of messages that an operator edits or discards, as compressed JSON.
+
+    `originals` maps each message's name in the audit record to its content. `key` links the content to that record.
+    """
+    data = zlib.compress(json.dumps(originals, default=plain).encode())
+    for start in range(0, len(data), _CHUNK_BYTES):
+        row = {"PartitionKey": key, "RowKey": f"{start:012d}", "Schema": 1, "Data": data[start : start + _CHUNK_BYTES]}
+        await services.write_row(TABLE, row)
+
+
+async def load(services: Services, key: str, subject: str) -> dict[str, Any] | None:
+    """Read the content that `save` stored for the message named `subject`. Returns None if it has been deleted."""
+    rows = services.read_rows(TABLE, "PartitionKey eq @key", key=key)
+    data = b"".join([row["Data"] async for row in rows])
+    original: dict[str, Any] | None = json.loads(zlib.decompress(data)).get(subject) if data else None
+    if original and "body" in original:
+        original["body"] = base64.b64decode(original["body"]["base64"])
+    elif original and "document" in original:
+        original |= outbox_content(original["document"])
+    return original

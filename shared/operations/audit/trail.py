@@ -1,0 +1,233 @@
+"""Writes and reads the audit trail, a storage table that records each operator action with its reason and outcome."""
+
+import base64
+import getpass
+import json
+import socket
+from collections.abc import AsyncIterator, Collection, Iterator, Mapping, Sequence
+from contextlib import asynccontextmanager, suppress
+from dataclasses import dataclass, field
+from datetime import UTC, datetime, timedelta
+from itertools import count, pairwise
+from typing import Any
+from uuid import uuid4
+
+from azure.core.credentials_async import AsyncTokenCredential
+
+from ...app import Service
+from ..environment.services import Services
+from ..errors import Gaps, InvalidRequest, ServiceUnavailable, first_line, gather
+from ..history.message_ids import KEY, MessageIds
+from ..text import escaped
+from . import log as audit_log
+from . import originals
+
+TABLE = "OperatorActions"
+_SCHEMA = 2
+"""The version of the row format.
+
+Rows from earlier releases lack the `Schema`, `Parameters` and `Outcome` columns. `Subjects` has the same format.
+"""
+_MAX_COLUMN = 30_000
+"""The maximum number of characters written to one column.
+
+Table storage allows 32,768 (Microsoft Learn, "Understanding the Table service data model").
+"""
+_MAX_ID = 200
+_MAX_TERMS = 8
+_MAX_REASON = 1_000
+_PERIODS_DAYS = (1, 7, 30, 365)
+"""A search with a row limit reads the last day first, then the rest of the last 7 days, and so on.
+
+Table storage returns the oldest rows first, so a single query would reach the limit before the recent rows.
+"""
+_SCOPE = "https://storage.azure.com/.default"
+
+
+@dataclass(frozen=True, slots=True)
+class Subject:
+    """The target of an operator's action: a failed message, a session, an external call or an outbox message."""
+
+    name: str
+    message_id: str | None
+    terms: Collection[str] = ()
+    """Related ids, keys and partition key values. The `explain` command finds the audit entry by any of them."""
+    original: Mapping[str, Any] | None = None
+    """The content of the message or document before the operator edited or removed it."""
+
+
+@dataclass(frozen=True, slots=True)
+class Action:
+    """One audit entry: an operator's action on one target, such as a failed message."""
+
+    at: datetime
+    who: str
+    action: str
+    subject: str
+    message_id: str
+    why: str
+    outcome: str
+    """One of `succeeded`, `failed`, `failed: <cause>`, `started` (the command was killed) and `not recorded`."""
+    parameters: Mapping[str, Any]
+    terms: Collection[str] = field(repr=False)
+    originals_key: str | None = field(repr=False)
+
+    @property
+    def identifiers(self) -> MessageIds:
+        keys = frozenset(filter(KEY.fullmatch, (self.subject, *self.terms)))
+        return MessageIds(self.subject.rpartition(":")[0], self.subject, frozenset({self.message_id}), keys)
+
+    def concerns(self, terms: Collection[str]) -> bool:
+        own = {self.subject, self.message_id, *self.terms}
+        return any(term[:_MAX_ID] in own for term in terms)
+
+
+class Audit:
+    """Writes the audit rows of one command. Each row is written before its change, so no change goes unrecorded."""
+
+    def __init__(self, services: Services, who: str, why: str) -> None:
+        self.who = who
+        self.why = why
+        self._services = services
+        self._command = f"{_sortable(datetime.now(UTC))}-{uuid4().hex[:8]}"
+        self._numbers = count(1)
+
+    @classmethod
+    async def begin(cls, services: Services, why: str | None, *, dry_run: bool = False) -> "Audit | None":
+        """Return an `Audit` that records the changes of one command, or None for a dry run.
+
+        Even in a dry run, raises `InvalidRequest` if the reason (`why`) or the storage settings are invalid.
+        """
+        if not dry_run:
+            services.target.require_unambiguous()
+        why = escaped((why or "").strip())
+        if not why and not dry_run:
+            raise InvalidRequest("Give a reason for the audit trail with --why, or use --dry-run.")
+        if len(why) > _MAX_REASON:
+            raise InvalidRequest(f"The reason is longer than {_MAX_REASON:,} characters.")
+        async with services.calling(Service.STORAGE):
+            who = await _operator(services.credential)
+        if dry_run:
+            return None
+        if services.insights:
+            audit_log.export_to(services.insights, keyless=services.credential is not None)
+        return cls(services, who, why)
+
+    @asynccontextmanager
+    async def recording(
+        self, action: str, subjects: Sequence[Subject], parameters: Mapping[str, Any] | None = None
+    ) -> AsyncIterator[set[str]]:
+        """Write audit rows before the `async with` block runs, and add the outcome afterwards.
+
+        If the action fails for only some of `subjects`, the block adds their names to the yielded set.
+        """
+        groups = list(_groups(subjects))
+        rows = await gather(self._start(action, group, parameters or {}) for group in groups)
+        for subject in subjects:
+            audit_log.log(self.who, action, subject.name, subject.message_id or "", self.why)
+        failed: set[str] = set()
+
+        async def finish(outcome: str) -> None:
+            for row, group in zip(rows, groups, strict=True):
+                names = json.dumps([each.name for each in group if each.name in failed])
+                await self._services.write_row(TABLE, row | {"Outcome": outcome, "Failed": names})
+
+        try:
+            yield failed
+        except Exception as error:
+            with suppress(InvalidRequest, ServiceUnavailable):  # A failed audit write must not hide the original error.
+                await finish(f"failed: {escaped(first_line(error))[:_MAX_REASON]}")
+            raise
+        await finish("succeeded")
+
+    async def _start(self, action: str, subjects: Sequence[Subject], parameters: Mapping[str, Any]) -> dict[str, str]:
+        keys = {"PartitionKey": self._command, "RowKey": f"{next(self._numbers):08d}"}
+        given = json.dumps(parameters)
+        row = {
+            **keys,
+            "Schema": _SCHEMA,
+            "At": datetime.now(UTC),
+            "Who": self.who,
+            "Action": action,
+            "Subjects": json.dumps([_pair(each) for each in subjects]),
+            "Terms": json.dumps([_terms(each) for each in subjects]),
+            "Why": self.why,
+            "Parameters": given if len(given) <= _MAX_COLUMN else json.dumps({"truncated": given[: _MAX_COLUMN // 2]}),
+            "Outcome": "started",
+        }
+        if kept := {each.name: each.original for each in subjects if each.original}:
+            row["Originals"] = key = "-".join(keys.values())
+            await originals.save(self._services, key, kept)
+        await self._services.write_row(TABLE, row)
+        return keys
+
+
+async def find_actions(
+    services: Services, terms: Collection[str] | None = None, *, max_rows: int | None = None, gaps: Gaps | None = None
+) -> list[Action]:
+    """Find the actions that mention one of the ids in `terms`, or all actions if it is None. The oldest comes first.
+
+    With `max_rows`, only that many recent rows are searched.
+    """
+    now, found, read = datetime.now(UTC), list[Action](), 0
+    bounds = ["~", *(_sortable(now - timedelta(days=days)) for days in _PERIODS_DAYS if max_rows), "0"]
+    for end, start in pairwise(bounds):
+        async for row in services.read_rows(
+            TABLE, "PartitionKey ge @start and PartitionKey lt @end", start=start, end=end
+        ):
+            if read == max_rows:
+                if gaps:
+                    gaps.note(f"Only {read:,} recent audit rows were searched. The command `audit list` reads all.")
+                return sorted(found, key=lambda action: action.at)
+            read += 1
+            found += [action for action in _actions(row) if terms is None or action.concerns(terms)]
+    return sorted(found, key=lambda action: action.at)
+
+
+def _actions(row: Mapping[str, Any]) -> Iterator[Action]:
+    subjects, failed = json.loads(row["Subjects"]), json.loads(row.get("Failed", "[]"))
+    all_terms = json.loads(row["Terms"]) if "Terms" in row else [()] * len(subjects)
+    parameters = json.loads(row.get("Parameters", "{}"))
+    for (name, id), terms in zip(subjects, all_terms, strict=True):
+        outcome = "failed" if name in failed else row.get("Outcome", "not recorded")
+        yield Action(
+            row["At"], row["Who"], row["Action"], name, id, row["Why"], outcome, parameters, terms, row.get("Originals")
+        )
+
+
+def _groups(subjects: Sequence[Subject]) -> Iterator[list[Subject]]:
+    """Split `subjects` into groups that each fit into one audit row.
+
+    Writing one row for each changed message would cost as much as changing the messages.
+    """
+    group, size = list[Subject](), 0
+    for subject in subjects:
+        length = len(json.dumps([_pair(subject), _terms(subject)]))
+        if group and size + length > _MAX_COLUMN:
+            yield group
+            group, size = [], 0
+        group.append(subject)
+        size += length
+    if group:
+        yield group
+
+
+def _pair(subject: Subject) -> tuple[str, str]:
+    return subject.name, (subject.message_id or "")[:_MAX_ID]
+
+
+def _terms(subject: Subject) -> list[str]:
+    return sorted((term[:_MAX_ID] for term in subject.terms if term != subject.message_id), key=len)[:_MAX_TERMS]
+
+
+def _sortable(at: datetime) -> str:
+    return f"{at:%Y%m%dT%H%M%SZ}"
+
+
+async def _operator(credential: AsyncTokenCredential | None) -> str:
+    """Identify the operator from the storage access token or, with an account key, from the local user name."""
+    if credential is None:
+        return f"{getpass.getuser()} on {socket.gethostname()}"
+    payload = (await credential.get_token(_SCOPE)).token.split(".")[1]
+    claims = json.loads(base64.urlsafe_b64decode(payload + "=" * (-len(payload) % 4)))
+    return str(claims.get("upn") or claims.get("unique_name") or claims.get("appid") or claims["oid"])

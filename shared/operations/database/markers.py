@@ -1,0 +1,267 @@
+"""Finds the deduplication markers for a message id or a partition.
+
+If the handler of a message published further messages, the search also finds the markers of those messages.
+"""
+
+import re
+from collections import Counter, defaultdict
+from collections.abc import Collection, Iterator, Sequence
+from dataclasses import dataclass
+from itertools import chain
+
+from ...app import Declared
+from ...idempotency import IdempotentConsumer, InboxMarker, Marker
+from ...idempotency.config import message_id
+from ...idempotency.documents.ids import is_reserved
+from ...idempotency.markers.marker import MARKER_PREFIX
+from ...idempotency.markers.tombstones import is_tombstone
+from ...idempotency.outbox.stored_messages import UNSENT, Unsent, field_of, message_id_of
+from ..environment.services import Services
+from ..errors import Gaps, gather
+from ..failed_messages.identification import (
+    deliveries_when_sent,
+    entity_of,
+    key_of,
+    marker_id_of,
+    possible_deliveries,
+    possible_keys,
+)
+from ..history.message_ids import KnownMessages, MessageIds
+from .cosmos_queries import MESSAGE_ID_PATH, Stored
+
+_MAX_DOCUMENTS = 100
+"""The maximum number of documents to read from one partition.
+
+The search also finds the markers of messages that a handler published. It looks up at most this many of them at a time.
+"""
+_MAX_UNINDEXED = 1_000
+_MAX_SCANS = 10
+_MAX_DEPTH = 4
+"""How many levels the search follows: a message, the messages that its handler published, and so on."""
+_SHOWN_DOCUMENTS = 20
+_SURROGATE = re.compile("[\ud800-\udfff]")
+_BOOKKEEPING_ID = re.compile(r"(line|version)-[0-9a-f]{40}$")
+"""Matches the ids of the library's documents for sessions and versions.
+
+Apps may also use the prefixes `line-` and `version-`, as in `line-1`, so these match only if a 40-digit hash follows.
+"""
+
+
+@dataclass(frozen=True, slots=True)
+class Processing:
+    """What a consumer stored for one message: the marker, the document that holds it, and the outgoing messages."""
+
+    marker: Marker
+    stored: Stored
+    published: Sequence[Stored]
+
+    @property
+    def identifiers(self) -> MessageIds:
+        return _identifiers(self.marker)
+
+
+def published_id(stored: Stored) -> str:
+    """Return the id of the message that an outbox document holds."""
+    return message_id_of(stored.body)
+
+
+class MarkerSearch:
+    """Searches all of the app's containers for deduplication markers.
+
+    If the search reaches a limit, it records in `gaps` that the results may be incomplete.
+    """
+
+    def __init__(self, services: Services, gaps: Gaps) -> None:
+        self.documents: dict[tuple[str, str], str] = {}
+        """For each container and partition found, a line that lists the newest documents that handlers wrote there."""
+        self._services = services
+        self._queries = services.queries
+        self._containers = list(services.runtime.stores)
+        self._gaps = gaps
+
+    async def find(self, id: str, source: str | None) -> list[Processing]:
+        found = await self._by_ids({id}, source)
+        in_partition = list(chain(*await gather(self._partition(name, id) for name in self._containers)))
+        if not source:
+            found += await self._from_any_source(id, scan=not (found or in_partition or self.documents))
+        await self._list_partitions({(each.container, each.partition) for each in found})
+        found += in_partition
+        return await self._followed(found)
+
+    async def find_messages(self, messages: Sequence[MessageIds], known: Sequence[Processing]) -> list[Processing]:
+        """Find the markers of messages that other records mention, except those that are `known` already."""
+        known_keys = {each.marker.key for each in known}
+        missing = self._limited([each for each in messages if not each.keys or each.keys - known_keys])
+        keys = self._limited(sorted({key for each in missing for key in each.keys} - known_keys))
+        found = list[Stored]()
+        for name in self._containers if keys else ():
+            found += await self._queries(name).by_id({MARKER_PREFIX + key for key in keys})
+        in_entities = [each for each in missing if self._has_markers_in_entities(each.consumer)]
+        ids = {id for each in missing if not each.keys or each in in_entities for id in _searchable(each)}
+        found += await self._by_ids(self._limited(sorted(ids)), None)
+        for id in sorted({id for each in in_entities for id in _searchable(each)})[:_MAX_SCANS]:
+            found += await self._from_any_source(id, scan=True)
+        wanted = KnownMessages(missing)
+        new = [each for each in found if each.marker and _identifiers(each.marker) in wanted]
+        places = {_place(each.stored) for each in known}
+        new = [each for each in new if _place(each) not in places]
+        await self._list_partitions({(each.container, each.partition) for each in new})
+        return [each for each in await self._followed(new) if _place(each.stored) not in places]
+
+    async def keys_beginning(self, prefix: str) -> list[str]:
+        reads = (self._queries(name).with_prefix(MARKER_PREFIX + prefix, _MAX_DOCUMENTS) for name in self._containers)
+        return [each.id.removeprefix(MARKER_PREFIX) for each in chain(*await gather(reads))]
+
+    def _has_markers_in_entities(self, name: str) -> bool:
+        consumer = getattr(self._services.consumers.get(name), "consumer", None)
+        return isinstance(consumer, IdempotentConsumer) and not isinstance(consumer.placement, InboxMarker)
+
+    async def _list_partitions(self, places: Collection[tuple[str, str]]) -> None:
+        for container, partition in sorted(set(places) - self.documents.keys())[:_SHOWN_DOCUMENTS]:
+            self._list_documents(await self._queries(container).newest(partition, _SHOWN_DOCUMENTS + 1))
+
+    async def _followed(self, found: Sequence[Stored]) -> list[Processing]:
+        """Add the markers of the messages that these markers' handlers published."""
+        known: dict[tuple[str, ...], Processing] = {}
+        for _ in range(_MAX_DEPTH):
+            new = await self._with_published([each for each in found if _place(each) not in known])
+            known |= {_place(each.stored): each for each in new}
+            caused = self._limited([stored for each in new for stored in each.published])
+            if not caused:
+                break
+            found = [*await self._by_ids(set(map(published_id, caused)), None), *await self._by_own_keys(caused)]
+        else:
+            self._gaps.note(f"Published messages were followed for {_MAX_DEPTH - 1} steps.")
+        self._note_unchecked(known.values())
+        return list(known.values())
+
+    def _readers(self, published: Stored) -> list[Declared]:
+        destination = field_of(published.body, "destination")
+        return [each for each in self._services.consumers.values() if entity_of(each) == destination]
+
+    async def _by_own_keys(self, published: Sequence[Stored]) -> list[Stored]:
+        """Find the markers of the published messages that still have their content, by each consumer's own key."""
+        ids, digests = defaultdict[str, set[str]](set), set[str]()
+        for stored in published:
+            unsent = Unsent.read({**stored.body, UNSENT: 0}, partition="", etag="")
+            for declared in self._readers(stored):
+                if not (unsent and unsent.message and isinstance(consumer := declared.consumer, IdempotentConsumer)):
+                    continue
+                for delivery in self._limited(deliveries_when_sent(declared, unsent.message)):
+                    if (key := key_of(consumer, delivery)) and (id := marker_id_of(consumer, delivery)):
+                        ids[self._services.runtime.container_of(declared)].add(id)
+                        digests.add(key.digest)
+        reads = await gather(self._queries(name).by_id(self._limited(sorted(each))) for name, each in ids.items())
+        markers = (each for stored in chain(*reads) for each in stored.by_marker())
+        return [each for each in markers if (marker := each.marker) and marker.key in digests]
+
+    def _note_unchecked(self, known: Collection[Processing]) -> None:
+        """Name the consumers whose markers cannot be found once a message is sent, so that it does not look lost."""
+        seen = {(each.marker.consumer, each.marker.message_id) for each in known}
+        unchecked = Counter(
+            declared.consumer.name
+            for each in known
+            for stored in each.published
+            if "message" not in stored.body
+            for declared in self._readers(stored)
+            if not _is_found_by_message_id(declared) and (declared.consumer.name, published_id(stored)) not in seen
+        )
+        for name, count in unchecked.items():
+            self._gaps.note(
+                f"Not checked: whether {name} processed {count:,} of the published messages. It does not record them "
+                "by message id, and the outbox keeps no body after sending. Search for its own id or a partition key "
+                "value."
+            )
+
+    async def _by_ids(self, ids: Collection[str], source: str | None) -> list[Stored]:
+        if not ids:
+            return []
+        reads = (self._queries(name).by_id(set(self._marker_ids(name, ids, source))) for name in self._containers)
+        return [
+            each
+            for stored in chain(*await gather(reads))
+            for each in stored.by_marker()
+            if (marker := each.marker) and (each.id.startswith(MARKER_PREFIX) or marker.message_id in ids)
+        ]
+
+    def _marker_ids(self, container: str, ids: Collection[str], source: str | None) -> Iterator[str]:
+        """Yield the document ids that the markers of these message ids could have in this container."""
+        for id in ids:
+            yield MARKER_PREFIX + id
+            yield from (MARKER_PREFIX + key for key in possible_keys(self._services, id, source, container))
+            for consumer, delivery in possible_deliveries(self._services, id, source, container):
+                yield from filter(None, [marker_id_of(consumer, delivery)])
+
+    async def _from_any_source(self, id: str, *, scan: bool) -> list[Stored]:
+        """Find markers by their message id field. With `scan`, also search containers that have no index on that field.
+
+        This query is needed because a marker's key cannot always be computed from the message id alone. The key of an
+        HTTP request also includes the caller, and the key of a CloudEvent also includes the event's source.
+        """
+        indexed = [name for name in self._containers if self._queries(name).indexes_message_ids()]
+        others = [name for name in self._containers if name not in indexed]
+        found = list(chain(*await gather(self._queries(name).by_message_id(id, _MAX_DOCUMENTS) for name in indexed)))
+        if scan and others and not found:
+            found += chain(*await gather(self._queries(name).by_message_id(id, _MAX_UNINDEXED) for name in others))
+            if not found and (large := [n for n in others if await self._queries(n).holds_more_than(_MAX_UNINDEXED)]):
+                self._gaps.note(
+                    f"HTTP keys and CloudEvent ids were searched in the newest {_MAX_UNINDEXED:,} documents of"
+                    f" {', '.join(large)}. For older ones, give the source or index {MESSAGE_ID_PATH}."
+                )
+        return found
+
+    async def _partition(self, container: str, partition: str) -> list[Stored]:
+        newest = await self._queries(container).newest(partition, _MAX_DOCUMENTS + 1)
+        if len(newest) > _MAX_DOCUMENTS:
+            self._gaps.note(f"Only the newest {_MAX_DOCUMENTS} documents of {container} {partition} were read.")
+        self._list_documents(newest)
+        return [each for stored in newest[:_MAX_DOCUMENTS] for each in stored.by_marker() if each.marker]
+
+    def _list_documents(self, newest: Sequence[Stored]) -> None:
+        business = [
+            each
+            for each in newest
+            if not (is_reserved(each.id) or _BOOKKEEPING_ID.match(each.id) or is_tombstone(each.body))
+        ]
+        if names := [f"{each.body.get('type', '')} {each.id}".strip() for each in business[:_SHOWN_DOCUMENTS]]:
+            more = ", ..." if len(newest) > _SHOWN_DOCUMENTS else ""
+            container, partition = newest[0].container, newest[0].partition
+            self.documents[container, partition] = f"{container} {partition}: {', '.join(names)}{more}"
+
+    async def _with_published(self, found: Sequence[Stored]) -> list[Processing]:
+        partitions = defaultdict[tuple[str, str], dict[str, tuple[Marker, Stored]]](dict)
+        for stored in self._limited(found):
+            if marker := stored.marker:
+                partitions[stored.container, stored.partition][marker.key] = marker, stored
+        processed = []
+        for (container, partition), markers in partitions.items():
+            outbox = self._limited(await self._queries(container).published(partition, markers, _MAX_DOCUMENTS + 1))
+            for key, (marker, stored) in markers.items():
+                processed.append(
+                    Processing(marker, stored, [each for each in outbox if field_of(each.body, "key") == key])
+                )
+        return processed
+
+    def _limited[T](self, items: Sequence[T]) -> Sequence[T]:
+        if len(items) > _MAX_DOCUMENTS:
+            self._gaps.note(f"Only {_MAX_DOCUMENTS} related messages were followed.")
+        return items[:_MAX_DOCUMENTS]
+
+
+def _identifiers(marker: Marker) -> MessageIds:
+    return MessageIds(marker.consumer, ids=frozenset({marker.message_id}), keys=frozenset({marker.key}))
+
+
+def _searchable(message: MessageIds) -> set[str]:
+    """An id that is not valid Unicode has no marker, and cannot be sent in a query."""
+    return {id for id in message.ids if id and not _SURROGATE.search(id)}
+
+
+def _is_found_by_message_id(declared: Declared) -> bool:
+    if not isinstance(consumer := declared.consumer, IdempotentConsumer):
+        return False
+    return consumer.identity is message_id and isinstance(consumer.placement, InboxMarker)
+
+
+def _place(stored: Stored) -> tuple[str, ...]:
+    return stored.container, stored.partition, stored.id, marker.key if (marker := stored.marker) else ""

@@ -1,0 +1,1 @@
+"""Reads what a running `dev` command has created and recorded."""

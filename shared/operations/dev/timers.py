@@ -1,0 +1,98 @@
+"""Fires a timer in the local host that `dev` runs, and finds out how the run ended."""
+
+from collections.abc import AsyncIterator
+from dataclasses import dataclass
+from datetime import UTC, datetime
+from pathlib import Path
+from typing import Any
+
+import aiohttp
+
+from ..environment.settings_file import read_object
+from ..errors import InvalidRequest, ServiceUnavailable
+from .commits import Recording
+from .deliveries import Result, Results
+
+_CONTROL_SECONDS = 10.0
+_MAX_ERROR_LENGTH = 300
+_EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
+
+
+@dataclass(frozen=True, slots=True)
+class Timer:
+    function: str
+    consumer: str | None = None
+    """None for a plain function, with or without `once`."""
+    catches_up: bool = False
+    """Whether its `due=` chooses the occurrences."""
+
+
+def scheduled_time(text: str) -> datetime:
+    """Parse the id of a timer's run. Raises `InvalidRequest`."""
+    now = datetime.now(UTC)
+    try:
+        due = datetime.fromisoformat(text)
+    except ValueError:
+        due = None
+    if due and _EPOCH <= (due := due if due.tzinfo else due.replace(tzinfo=UTC)) <= now:
+        return due.astimezone(UTC).replace(microsecond=0)
+    raise InvalidRequest(
+        f"The id of a timer's run is its scheduled time. Pass a past time since 1970, such as --id "
+        f"{now:%Y-%m-%dT%H}:00:00Z, not {text[:100]!r}."
+    )
+
+
+class TimerRuns:
+    """Fires a timer several times for one scheduled time, as the Functions host can."""
+
+    def __init__(self, settings_file: Path, timer: Timer, due: datetime | None) -> None:
+        """`due` defaults to the latest scheduled time. Raises `InvalidRequest` if `dev` has no host."""
+        if not (host := read_object(settings_file).get("appurl")):
+            raise InvalidRequest("`dev` is not running a host, so it cannot fire a timer. Start it without --no-host.")
+        self.due = due and due.isoformat()
+        """The scheduled time that the runs were given. After a run, None means that this timer is never given one."""
+        self.earlier: str | None = None
+        """The scheduled time before `due`."""
+        self._url = f"{host}/_local/timers/run"
+        self._timer = timer
+
+    async def fire(self, times: int, wait: float, recording: Recording) -> AsyncIterator[list[Result]]:
+        """Yield the results of each run before starting the next. Raises `InvalidRequest` or `ServiceUnavailable`."""
+        for _ in range(times):
+            run = await self._run(wait)
+            self.due, self.earlier = run["due"], run["earlier"]
+            logs = await recording.read()
+            if not wait:
+                yield [Result("started")]
+                continue
+            own, results = self._timer.consumer, Results()
+            for each in logs:  # The id of an invocation is known only once it has ended.
+                if each.invocation_id == run["invocationId"] if run["ended"] else each.fields["consumer"] == own:
+                    results.add(each.fields)
+            yield recording.with_commits([*results.ended, *self._end_of_run(run, results, recording)])
+
+    def _end_of_run(self, run: dict[str, Any], results: Results, recording: Recording) -> list[Result]:
+        """Describe the run itself, unless the outcomes of its occurrences say everything."""
+        consumer = self._timer.consumer
+        if not run["ended"]:
+            return [results.pending(consumer)]
+        if run["error"] is not None:
+            cause = run["error"].strip().partition("\n")[0][:_MAX_ERROR_LENGTH].rstrip(".")
+            is_told = any(each.outcome == "rejected" for each in results.ended)
+            return [] if is_told else [Result("failed", consumer, f"{cause}. See the output of dev.")]
+        if results.ended:
+            return []
+        nothing_due = "Its due= function yielded no occurrence, so the handler did not run."
+        return [Result("succeeded", consumer, nothing_due if self._timer.catches_up and not recording.notes else "")]
+
+    async def _run(self, wait: float) -> dict[str, Any]:
+        request = {"function": self._timer.function, "due": self.due, "wait": wait}
+        timeout = aiohttp.ClientTimeout(wait + _CONTROL_SECONDS)
+        try:
+            async with aiohttp.request("POST", self._url, json=request, timeout=timeout) as response:
+                answer: dict[str, Any] = await response.json()
+        except (aiohttp.ClientError, TimeoutError) as error:
+            raise ServiceUnavailable("The app is not running, or has stopped. Check the output of dev.") from error
+        if not response.ok:
+            raise InvalidRequest(f"Cannot fire {self._timer.function}: {answer['error']}.")
+        return answer

@@ -1,0 +1,1 @@
+"""Chooses the environment that a command acts on, and connects to its services."""

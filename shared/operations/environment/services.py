@@ -1,0 +1,212 @@
+"""Gives the operator commands access to the app's consumers and Azure services. Clients connect on first use."""
+
+import asyncio
+from collections.abc import AsyncIterator, Iterator, Mapping
+from contextlib import asynccontextmanager, suppress
+from functools import cached_property
+from http import HTTPStatus
+from typing import Any
+
+from azure.core.credentials_async import AsyncTokenCredential
+from azure.core.exceptions import AzureError, ClientAuthenticationError, ResourceExistsError, ResourceNotFoundError
+from azure.data.tables.aio import TableClient
+from azure.identity.aio import DefaultAzureCredential
+from azure.servicebus.aio import ServiceBusClient
+from azure.servicebus.exceptions import (
+    MessagingEntityNotFoundError,
+    ServiceBusAuthenticationError,
+    ServiceBusAuthorizationError,
+    ServiceBusError,
+)
+
+from ...app import Adapters, Runtime, Service, SettingsError, declarations_of
+from ...app.wiring.discovery import connect_once
+from ...host_rules.app_settings import connection_settings
+from ...idempotency import TransientFailure
+from ...parking.reading import BUSY_RETRIES
+from ...parking.storage_account import Clients
+from ...relay.sender import SendingRefused
+from ...relay.service_bus import condition_of
+from ...stores.cosmos_account import ContainerUnusable
+from ...stores.errors import TableError
+from ..database.cosmos_queries import CosmosQueries
+from ..database.table_queries import TableQueries
+from ..errors import InvalidRequest, ServiceUnavailable, first_line
+from .handler_settings import how_to_supply, require_settings, unknown_settings
+from .target import Target
+from .throttle import Throttle
+
+TIMEOUT = 30.0
+"""The timeout in seconds for one service call, or for one page of results."""
+_NAMES = {
+    Service.COSMOS: "Cosmos DB",
+    Service.SERVICE_BUS: "Service Bus",
+    Service.EVENT_HUBS: "Event Hubs",
+    Service.STORAGE: "Azure Storage",
+}
+_DENIED = (ClientAuthenticationError, ServiceBusAuthorizationError)
+_MISCONFIGURED = (ContainerUnusable, MessagingEntityNotFoundError, SendingRefused)
+
+
+class Services:
+    """Holds an app's consumers and its Azure clients for one environment. Call `close` after use."""
+
+    def __init__(self, runtime: Runtime, target: Target, app: object = None) -> None:
+        self.runtime = runtime
+        self.app = app
+        self.target = target
+        self.consumers = runtime.consumers
+        self.topology = runtime.topology
+        self.throttle = Throttle()
+        self.insights = target.settings.get("APPLICATIONINSIGHTS_CONNECTION_STRING")
+        self.unknown_settings = unknown_settings(runtime.declarations, target)
+        self._tables: dict[str, TableClient] = {}
+
+    @classmethod
+    def of(cls, app: object, target: Target) -> "Services":
+        """Create the services for the user's function app."""
+        connect_once(app)  # Resubmission needs the trigger of each `once` function.
+        hidden = dict.fromkeys(unknown_settings(declarations_of(app), target), "")
+        adapters = Adapters(settings_advice=how_to_supply(target))
+        return cls(Runtime(app, {**target.settings, **hidden}, adapters), target, app)
+
+    def queries(self, container: str) -> CosmosQueries:
+        """Return the queries on a Cosmos DB container or a storage table."""
+        kind = TableQueries if container in self.runtime.declarations.tables else CosmosQueries
+        return kind(self.runtime, container, lambda: self.calling(Service.COSMOS))
+
+    def require_settings(self, consumer: str) -> None:
+        """Raise `InvalidRequest` if this process lacks a deployed setting that the consumer needs before it starts."""
+        require_settings(self.runtime.declarations, self.target, consumer, self.unknown_settings)
+
+    def service_bus(self) -> ServiceBusClient:
+        """Return the Service Bus client. Make calls through `self.throttle`, because SDK retries are disabled."""
+        return self.runtime.clients.brokers.service_bus().client()
+
+    @property
+    def has_storage(self) -> bool:
+        """Whether the environment's settings include a storage account connection."""
+        connection = self.runtime.declarations.connections.storage
+        return any(connection_settings(self.target.settings, connection).values())
+
+    @cached_property
+    def storage(self) -> Clients:
+        """The clients for the table and blob container in which failed events are saved (parked)."""
+        clients = self.runtime.clients.storage()
+        self.runtime.on_close(clients.close)
+        return clients
+
+    @property
+    def credential(self) -> AsyncTokenCredential | None:
+        """The operator's credential, or None if the storage connection uses an account key."""
+        return self.storage.identity
+
+    @cached_property
+    def sign_in(self) -> AsyncTokenCredential:
+        """The operator's credential for a service that takes no account key."""
+        if self.has_storage and self.credential:
+            return self.credential
+        identity = DefaultAzureCredential()
+        self.runtime.on_close(identity.close)
+        return identity
+
+    async def write_row(self, table: str, row: Mapping[str, Any]) -> None:
+        """Insert or merge a row in the app's storage account. Creates the table if it does not exist."""
+        async with self.calling(Service.STORAGE):
+            try:
+                await self._table(table).upsert_entity(row)
+            except ResourceNotFoundError:
+                with suppress(ResourceExistsError):
+                    await self._table(table).create_table()
+                await self._table(table).upsert_entity(row)
+
+    def read_rows(self, table: str, where: str, **values: str) -> AsyncIterator[Mapping[str, Any]]:
+        """Yield the rows that match an OData filter. A table that does not exist yet has no rows."""
+
+        async def rows() -> AsyncIterator[Mapping[str, Any]]:
+            with suppress(ResourceNotFoundError):
+                async for row in self._table(table).query_entities(where, parameters=values, **BUSY_RETRIES):
+                    yield row
+
+        return self.each(Service.STORAGE, rows())
+
+    def _table(self, name: str) -> TableClient:
+        if name not in self._tables:
+            self._tables[name] = self.storage.other_table(name, retry_total=1)
+            self.runtime.on_close(self._tables[name].close)
+        return self._tables[name]
+
+    @asynccontextmanager
+    async def calling(
+        self, service: Service, subject: str = "", *, timeout: float | None = TIMEOUT, connection: str | None = None
+    ) -> AsyncIterator[None]:
+        """Apply a timeout to the enclosed code, and raise service errors as `InvalidRequest` or `ServiceUnavailable`.
+
+        `subject` names the queue or hub in the error message. Pass `Service.COSMOS` for any call to the app's
+        database, even if that is Table storage. `connection` names the setting to check, if it is not the app's own.
+        """
+        try:
+            async with asyncio.timeout(timeout):
+                yield
+        except Exception as error:
+            # Event Hubs exceptions do not derive from `AzureError`. Recognize them by module name, so that apps that do
+            # not use Event Hubs need not import its SDK.
+            from_sdk = isinstance(error, AzureError) or type(error).__module__.startswith("azure.")
+            if from_sdk or isinstance(
+                error, TransientFailure | SettingsError | SendingRefused | ContainerUnusable | OSError
+            ):
+                raise self._explained(service, subject, error, connection) from error
+            raise
+
+    async def each[T](self, service: Service, results: AsyncIterator[T]) -> AsyncIterator[T]:
+        """Iterate over paged results. Each fetch has the same timeout and error handling as `Services.calling`."""
+        while True:
+            async with self.calling(service):
+                result = await anext(results, None)
+            if result is None:
+                return
+            yield result
+
+    async def close(self) -> None:
+        await self.runtime.close()
+
+    def _explained(self, service: Service, subject: str, error: Exception, connection: str | None) -> Exception:
+        declarations = self.runtime.declarations
+        only_tables = declarations.tables and Service.COSMOS not in declarations.services
+        if service is Service.COSMOS and (only_tables or any(isinstance(each, TableError) for each in causes(error))):
+            service = Service.STORAGE
+        name = _NAMES[service] + (f" ({subject})" if subject else "")
+        check = f"Check the {connection or declarations.connections[service]} setting in {self.target.name}"
+        for cause in causes(error):
+            status = getattr(cause, "status_code", None)
+            if isinstance(cause, SettingsError) and isinstance(error, TransientFailure) and error.from_handler:
+                return InvalidRequest(f"The handler needs a setting that {self.target.name} does not provide. {error}")
+            if isinstance(cause, SettingsError):
+                problem = f"Cannot connect to {_NAMES[service]} with {self.target.name}."
+                return InvalidRequest(f"{problem}{self.target.advice} {first_line(cause)}.")
+            if isinstance(cause, _DENIED) or status in (HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN):
+                return InvalidRequest(f"{name} denied access. {check}, your sign-in and your roles.")
+            if isinstance(cause, ServiceBusAuthenticationError) and "client-error" in str(cause):
+                return InvalidRequest(f"{name} does not exist or denied access. {check}.")
+            if isinstance(cause, ServiceBusError) and condition_of(cause) == "not-allowed":
+                advice = "`idempotent-consumers doctor` compares the entity's settings with what the app needs"
+                return InvalidRequest(f"{name} refused the request: {first_line(cause)}. {advice}.")
+            if isinstance(cause, _MISCONFIGURED) or status == HTTPStatus.NOT_FOUND:
+                return InvalidRequest(f"{name} refused the request: {first_line(cause)}. {check}.")
+        # Omit the queue's name, so that an outage gives the same text for every queue and is reported only once.
+        name = _NAMES[service]
+        advice = (
+            "Check the output of `idempotent-consumers dev`" if self.target.is_dev else f"{check}, and network access"
+        )
+        if isinstance(error, TimeoutError):
+            return ServiceUnavailable(f"{name} did not respond in time. {advice}.{self.target.advice}")
+        # A database error ends with generic advice ("Check ..."). Replace it with the advice for this environment.
+        failure = first_line(error).partition(". Check ")[0]
+        return ServiceUnavailable(f"{name} is unavailable: {failure}. {advice}.{self.target.advice}")
+
+
+def causes(error: BaseException | None) -> Iterator[BaseException]:
+    """Yield `error`, and then each exception in its `__cause__` chain."""
+    while error:
+        yield error
+        error = error.__cause__

@@ -1,0 +1,149 @@
+"""Lists where each consumer and `once` function gets its messages, and the entities that none of them reads."""
+
+from collections.abc import AsyncIterator, Iterator, Mapping
+from contextlib import asynccontextmanager
+from dataclasses import dataclass, replace
+from enum import Enum, auto
+from typing import Any
+
+from ...app import Runtime
+from ...app.declarations import Declarations, Trigger, default_name
+from ...app.once.bindings import bindings_of
+from ...app.once.callers import refers_to
+from ...app.once.protected import ATTRIBUTE
+from ...host_rules.app_settings import connection_name
+from ...transports.event_hubs import StreamConsumer
+from ...transports.service_bus import QueueConsumer, SubscriptionConsumer
+from .services import Services
+
+
+class Kind(Enum):
+    SERVICE_BUS = auto()
+    EVENT_HUB = auto()
+    STORAGE_QUEUE = auto()
+    TIMER = auto()
+    HTTP = auto()
+    OTHER = auto()
+    """A trigger whose backlog cannot be read. Only its logs show a failure."""
+
+
+@dataclass(frozen=True, slots=True)
+class Source:
+    owner: str
+    """The consumer or `once` function, or the entity's path if the app does not read it."""
+    kind: Kind
+    entity: str = ""
+    group: str = ""
+    """The subscription or consumer group."""
+    function: str = ""
+    container: str | None = None
+    """Where the owner keeps its markers. None if the app does not read the entity."""
+    sessions: bool = False
+    connection: str | None = None
+    """The connection setting of a plain function's trigger. None means the app's own connection."""
+    may_be_deleted: bool = False
+
+    @property
+    def path(self) -> str:
+        return default_name(self.entity, self.group)
+
+
+def sources_of(services: Services) -> list[Source]:
+    read = [*consumer_sources(services), *once_sources(services)]
+    taken = {each.path.lower() for each in read if each.kind is Kind.SERVICE_BUS}
+    unread = {each.path.lower(): each for each in _service_bus_entities(services)}
+    owners = {each.owner for each in read}
+    return read + [
+        replace(each, owner=f"/{each.path}") if each.path in owners else each
+        for path, each in unread.items()
+        if path not in taken
+    ]
+
+
+@asynccontextmanager
+async def connected(services: Services, source: Source) -> AsyncIterator[Services]:
+    """Yield services whose connection to the source's broker is the one that its trigger names."""
+    if source.connection is None:
+        yield services
+        return
+    name = {Kind.SERVICE_BUS: "service_bus", Kind.EVENT_HUB: "event_hubs"}.get(source.kind, "storage")
+    setting = connection_name(services.target.settings, source.connection)
+    connections = replace(services.runtime.declarations.connections, **{name: setting})
+    broker = Services(Runtime(Declarations(connections=connections), services.runtime.environment), services.target)
+    try:
+        yield broker
+    finally:
+        await broker.close()
+
+
+def consumer_sources(services: Services) -> Iterator[Source]:
+    for name, declared in services.consumers.items():
+        declaration = services.runtime.declarations.consumers[name]
+        source = Source(name, Kind.HTTP, function=declaration.function_name, container=declaration.container.name)
+        match declared:
+            case QueueConsumer(queue=queue, session_lock=lock):
+                yield replace(source, kind=Kind.SERVICE_BUS, entity=queue, sessions=bool(lock))
+            case SubscriptionConsumer(topic=topic, subscription=group, session_lock=lock):
+                yield replace(source, kind=Kind.SERVICE_BUS, entity=topic, group=group, sessions=bool(lock))
+            case StreamConsumer(hub=hub):
+                yield replace(source, kind=Kind.EVENT_HUB, entity=hub, group=declaration.group or "$Default")
+            case _:
+                yield replace(source, kind=Kind.TIMER) if declaration.trigger is Trigger.TIMER else source
+
+
+def once_sources(services: Services) -> Iterator[Source]:
+    """A function that calls several `once` helpers has one backlog, which is listed under the first of them."""
+    functions = [each._function for each in getattr(services.app, "_function_builders", ())]
+    triggers = {each: bindings_of(each)[trigger.name] for each in functions if (trigger := each.get_trigger())}
+    for name, once in services.runtime.declarations.once.items():
+        source = Source(name, Kind.OTHER, container=once.declaration.container.name)
+        callers = [each for each in triggers if getattr(each.get_user_function(), ATTRIBUTE, None) is once]
+        callers = callers or [each for each in triggers if refers_to(each.get_user_function(), once.wrapper)]
+        for each in callers:
+            yield _triggered(replace(source, function=each.get_function_name()), triggers.pop(each))
+        if not callers:
+            yield source
+
+
+def _triggered(source: Source, trigger: Mapping[str, Any]) -> Source:
+    def of(kind: Kind, entity: str, group: str | None, connection: str) -> Source:
+        return replace(
+            source,
+            kind=kind,
+            entity=entity,
+            group=group or "",
+            sessions=bool(trigger.get("isSessionsEnabled")),
+            connection=trigger.get("connection") or connection,
+        )
+
+    match trigger["type"]:
+        case "queueTrigger":
+            return of(Kind.STORAGE_QUEUE, trigger["queueName"], None, "AzureWebJobsStorage")
+        case "serviceBusTrigger":
+            entity = trigger.get("queueName") or trigger["topicName"]
+            return of(Kind.SERVICE_BUS, entity, trigger.get("subscriptionName"), "AzureWebJobsServiceBus")
+        case "eventHubTrigger":
+            return of(
+                Kind.EVENT_HUB, trigger["eventHubName"], trigger.get("consumerGroup") or "$Default", "AzureWebJobs"
+            )
+        case "timerTrigger":
+            return replace(source, kind=Kind.TIMER)
+        case "httpTrigger" | "eventGridTrigger":
+            return replace(source, kind=Kind.HTTP)
+    return source
+
+
+def _service_bus_entities(services: Services) -> Iterator[Source]:
+    def entity(name: str, group: str, *, sessions: bool, may_be_deleted: bool = False) -> Source:
+        path = default_name(name, group)
+        return Source(path, Kind.SERVICE_BUS, name, group, sessions=sessions, may_be_deleted=may_be_deleted)
+
+    for each in services.runtime.declarations.consumers.values():
+        if each.key_source != each.source and each.trigger in (Trigger.QUEUE, Trigger.SUBSCRIPTION):
+            # Whether the earlier entity has sessions is unknown, and the way to peek at sessions works for both kinds.
+            yield entity(each.key_source, each.group, sessions=True, may_be_deleted=True)
+    for name, queue in services.topology.queues.items():
+        yield entity(name, "", sessions=bool(queue.requires_session))
+    for name, topic in services.topology.topics.items():
+        for group, subscription in topic.subscriptions.items():
+            yield entity(name, group, sessions=bool(subscription.requires_session))

@@ -1,0 +1,71 @@
+"""Tells an operator why a message failed, and where to find out more.
+
+A stored description also has hashes, and advice that was true when it was written. Every release's descriptions remain
+in dead-letter queues, so they are shortened when they are read.
+"""
+
+import re
+
+from ...idempotency import Delivery, Reason
+from ...idempotency.outbox.origin import producers_trace
+from ..environment.target import Target
+
+_MAX_DESCRIPTION = 4_096
+_REWRITES = [
+    (re.compile(pattern), replacement)
+    for pattern, replacement in (
+        (r" \(consumer [^,]{1,200}, key [0-9a-f]{40}\)", ""),
+        (
+            r"\bmessage (.+) was processed with content \S+; this delivery .*",
+            r"Id \1 was already used for other content.",
+        ),
+        (
+            r"^An earlier call used the id of message (.+) for other content",
+            r"Id \1 was already used for other content",
+        ),
+        (r" started at \S+ with idempotency key \S+, and its outcome is unknown", " has an unknown outcome"),
+        (r" completed with idempotency key \S+, but", " completed, but"),
+        (r" Check with the provider, run `effects resolve`, then resubmit the message\.", ""),
+        (r" Find out, and record it with `effects resolve`\.", ""),
+        (r" Reverse the call and run `effects close`, .*? and resubmit the message\.", ""),
+        (r" Reverse the call, run `effects close` .*? --correct` and resubmit\.", ""),
+        (r" Fix the (cause|handler or the message), then resubmit\.$", ""),
+    )
+]
+WITH_EXCEPTION = (Reason.FAILED, "MaxDeliveryCountExceeded")
+
+
+def cause_of(description: str) -> str:
+    """Return a rejection's description without the library's hashes and advice. A handler's own text is kept."""
+    cause = description[:_MAX_DESCRIPTION]
+    for pattern, replacement in _REWRITES:
+        cause = pattern.sub(replacement, cause)
+    return cause
+
+
+def has_cause(description: str, text: str) -> bool:
+    """Whether `text` occurs in the description, as it is stored or as it is shown. Case and spacing are ignored."""
+    wanted = _normalized(text)
+    return bool(wanted) and any(wanted in _normalized(each) for each in (description, cause_of(description)))
+
+
+def where_to_look(target: Target, reason: str, message: Delivery) -> dict[str, str]:
+    """Say where the exception and the trace of a failed message are. Neither is stored with the message."""
+    if target.is_dev:
+        places = {"logs": "In the output of dev.", "exception": "Its traceback is in the output of dev."}
+    else:
+        search = f"message id {message.message_id}" if message.message_id else f"the reason {reason}"
+        places = {
+            "logs": f"In Application Insights, search for {search}. Each record links to its trace, if it was sampled.",
+            "exception": "Its text and traceback are in those logs if IDEMPOTENCY_LOG_TRACEBACKS was true. "
+            "They may quote the message, so this app setting is off by default.",
+        }
+    if reason not in WITH_EXCEPTION:
+        del places["exception"]
+    if traceparent := producers_trace(message):
+        places["producer_trace_id"] = traceparent.split("-")[1]
+    return places
+
+
+def _normalized(text: str) -> str:
+    return " ".join(text.casefold().split())

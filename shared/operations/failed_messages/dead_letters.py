@@ -1,0 +1,377 @@
+"""Reads and removes messages in the dead-letter queues of Service Bus queues and subscriptions."""
+
+import asyncio
+from collections import Counter
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Collection, Sequence
+from contextlib import AsyncExitStack, aclosing, suppress
+from dataclasses import dataclass, field, replace
+from datetime import UTC, datetime, timedelta
+from functools import partial
+from itertools import batched, chain
+from types import MappingProxyType
+from typing import Any
+
+from azure.servicebus import ServiceBusReceivedMessage, ServiceBusSubQueue
+from azure.servicebus.aio import ServiceBusReceiver
+from azure.servicebus.exceptions import MessageLockLostError
+
+from ...app import Declared, Service
+from ...idempotency import Delivery, IdempotentConsumer, Reason
+from ...idempotency.identity.identification import partition_of
+from ...transports.resubmission import as_first_sent, producer_properties
+from ...transports.service_bus import QueueConsumer, SubscriptionConsumer
+from ..environment.services import Services
+from ..environment.sources import Source, connected
+from ..errors import Gaps, InvalidRequest, ServiceUnavailable, choices, gather
+from . import once_queues
+from .encoded_messages import Content, content_of, keeping_content
+from .identification import deliveries_of, ids_and_keys
+from .model import FailedMessage, OpenMessage, Selection, SessionGap
+
+_PAGE = 250
+"""The maximum number of messages per request. It is small enough to settle them all before their locks expire."""
+_WAIT = 5.0
+"""Seconds to wait for messages in one receive call."""
+_PEEK_TIMEOUT = 15.0
+"""The timeout in seconds for one peek, including the time to authenticate and open the AMQP link."""
+_MAX_LINKS = 8
+_SAMPLES = 20
+"""The number of messages per dead-letter reason that `find` caches.
+
+After listing messages, the CLI reads a few of them to recommend what the operator should do next. The cache avoids
+opening a second connection for that.
+"""
+MAX_NAMED_SESSIONS = 100
+"""The number of sessions with a gap that `status` names per consumer. `find` caches the first message of each."""
+_REASON, _DESCRIPTION = _ADDED_BY_BROKER = "DeadLetterReason", "DeadLetterErrorDescription"
+_BROKER_PROPERTIES = ("to", "reply_to", "reply_to_session_id")
+_MAX_TIME_TO_LIVE = timedelta(milliseconds=2**32 - 1)
+"""The largest TTL that fits into the AMQP header. A message with a longer one gets the entity's default."""
+
+type _Page = Sequence[ServiceBusReceivedMessage]
+
+
+@dataclass(frozen=True, slots=True)
+class _Entity:
+    name: str
+    subscription: str | None = None
+    once: Source | None = field(default=None, compare=False, kw_only=True)
+    """Set if a `once` function reads the entity."""
+
+    def __str__(self) -> str:
+        return f"{self.name}/{self.subscription}" if self.subscription else self.name
+
+
+class DeadLetters:
+    """Reads the dead-letter queue of every entity that is in the topology or that a `once` function reads.
+
+    To read another queue or subscription, pass its path (`queue` or `topic/subscription`) as the consumer name.
+    """
+
+    command = "dead-letters"
+
+    def __init__(self, services: Services) -> None:
+        self._services = services
+        self._links = asyncio.Semaphore(_MAX_LINKS)
+        self._samples: dict[str, OpenMessage] = {}
+        self._entities: dict[str, _Entity] = {}
+        for name, declared in services.consumers.items():
+            if isinstance(declared, QueueConsumer):
+                self._entities[name] = _Entity(declared.queue)
+            elif isinstance(declared, SubscriptionConsumer):
+                self._entities[name] = _Entity(declared.topic, declared.subscription)
+        self._other_names: dict[str, list[str]] = {}
+        for name, source in once_queues.by_name(services).items():
+            self._entities[name] = _Entity(source.entity, source.group or None, once=source)
+            for other in once_queues.other_names(services, source) - services.consumers.keys():
+                self._other_names.setdefault(other, []).append(name)
+        topology = services.topology
+        subscriptions = [_Entity(name, each) for name, topic in topology.topics.items() for each in topic.subscriptions]
+        for entity in (*map(_Entity, topology.queues), *subscriptions):
+            if entity not in self._entities.values():
+                self._entities[f"/{entity}" if str(entity) in services.consumers else str(entity)] = entity
+
+    def canonical(self, name: str) -> str:
+        """Return a message's name as it is listed, if `name` begins with the name of its function or entity."""
+        consumer, _, number = name.rpartition(":")
+        first, *others = self._meant_by(consumer)
+        return name if others or not consumer else f"{first}:{number}"
+
+    async def find(self, selection: Selection, gaps: Gaps | None = None) -> Sequence[FailedMessage]:
+        """Find the matching messages. Queues are read concurrently, because opening each AMQP link takes a second."""
+        selection = replace(selection, names=frozenset(map(self.canonical, selection.names)))
+        named = {name.rpartition(":")[0] for name in selection.names if _sequence_number(name)}
+        consumers = named if selection.names else set(self._entities)
+        if selection.consumer:
+            consumers, selection = set(self._meant_by(selection.consumer)), replace(selection, consumer=None)
+        reads = [self._find(each, selection) for each in sorted(consumers) if self._has_queue(each)]
+        return list(chain(*await gather(gaps.collect(read) if gaps else read for read in reads)))
+
+    async def identified(self, messages: Sequence[FailedMessage]) -> Sequence[FailedMessage]:
+        return messages
+
+    def is_name(self, text: str) -> bool:
+        consumer = text.rpartition(":")[0]
+        return bool(_sequence_number(text)) and (consumer in self._entities or consumer in self._other_names)
+
+    async def searchable[T](
+        self, terms: Callable[[OpenMessage], T], limit: int, gaps: Gaps
+    ) -> list[tuple[FailedMessage, T]]:
+        """Return the first `limit` messages of each dead-letter queue, with their search terms."""
+
+        async def read(consumer: str) -> list[tuple[FailedMessage, T]]:
+            found = list[tuple[FailedMessage, T]]()
+            async with self._links, aclosing(self._queue(consumer)) as queue:
+                async for page in queue.peek():
+                    found += [(each.failed, terms(each)) for each in map(queue.opened, page)]
+                    if len(found) >= limit:
+                        gaps.note(f"Only the first {len(found):,} dead-lettered messages of {consumer} were searched.")
+                        break
+            return found
+
+        return list(chain(*await gather(gaps.collect(read(each)) for each in self._entities)))
+
+    async def open(self, messages: Sequence[FailedMessage], *, lock: bool) -> AsyncGenerator[Sequence[OpenMessage]]:
+        """Yield the given messages with their content, in batches.
+
+        Service Bus delivers in order, so `lock=True` also locks every earlier message in the queue. Messages that are
+        still locked at the end are abandoned.
+        """
+        wanted = {_sequence_number(message.name) for message in messages}
+        if not wanted:
+            return
+        if not lock and all(message.name in self._samples for message in messages):
+            yield [self._samples[message.name] for message in messages]
+            return
+        async with aclosing(self._queue(messages[0].consumer)) as queue:
+            async for page in queue.receive(set(wanted)) if lock else queue.peek(set(wanted)):
+                if found := [message for message in page if message.sequence_number in wanted]:
+                    wanted -= {message.sequence_number for message in found}
+                    yield [queue.opened(message) for message in found]
+
+    async def probe(self, consumer: str) -> None:
+        """Check that a consumer's dead-letter queue can be read."""
+        await self._find(consumer, Selection(names=frozenset({f"{consumer}:1"})))
+
+    async def _find(self, consumer: str, selection: Selection) -> Sequence[FailedMessage]:
+        numbers = {_sequence_number(name) for name in selection.names if name.rpartition(":")[0] == consumer}
+        now, found, reasons = datetime.now(UTC), [], Counter[str]()
+        sessions = set[str]()
+        async with self._links, aclosing(self._queue(consumer)) as queue:
+            async for page in queue.peek(numbers if selection.names else None):
+                for message in map(queue.opened, page):
+                    if selection.matches(failed := message.failed, now):
+                        found.append(failed)
+                        reasons[failed.reason] += 1
+                        if reasons[failed.reason] <= _SAMPLES:
+                            self._samples[failed.name] = message
+                        if failed.gap and failed.gap.session_id not in sessions and len(sessions) < MAX_NAMED_SESSIONS:
+                            sessions.add(failed.gap.session_id)
+                            self._samples[failed.name] = message
+        return found
+
+    def _meant_by(self, name: str) -> Sequence[str]:
+        return [name] if name in self._entities else self._other_names.get(name, [name])
+
+    def _has_queue(self, consumer: str) -> bool:
+        is_declared = consumer in self._services.consumers or consumer in self._services.runtime.declarations.once
+        return consumer in self._entities or not is_declared
+
+    def _queue(self, consumer: str) -> "_Queue":
+        if consumer in self._entities:
+            return _Queue(self._services, consumer, self._entities[consumer])
+        entity = _Entity(*consumer.rsplit("/", 1))
+        if not entity.name or entity in self._entities.values():
+            raise InvalidRequest(f"Unknown consumer {consumer!r}. {choices(self._entities)}")
+        return _Queue(self._services, consumer, entity)
+
+
+class _Queue:
+    """One dead-letter queue, and the messages that this command has locked in it."""
+
+    def __init__(self, services: Services, consumer: str, entity: _Entity) -> None:
+        self._services = services
+        self._consumer = consumer
+        self._entity = entity
+        self._broker = services
+        self._opened = AsyncExitStack()
+        self._receiver: ServiceBusReceiver | None = None
+        self._locked: dict[int, ServiceBusReceivedMessage] = {}
+
+    async def peek(self, wanted: Collection[int] | None = None) -> AsyncIterator[_Page]:
+        """Peek at the queue page by page. With `wanted`, read only the pages that hold those sequence numbers."""
+        start = 1
+        while wanted is None or (wanted := [number for number in wanted if number >= start]):
+            start, count = (min(wanted), min(len(wanted), _PAGE)) if wanted else (start, _PAGE)
+            page = await self._call("peek_messages", count, sequence_number=start, timeout=_PEEK_TIMEOUT)
+            if not page:
+                return
+            yield page
+            start = page[-1].sequence_number + 1
+
+    async def receive(self, wanted: set[int]) -> AsyncIterator[_Page]:
+        """Receive and lock messages until every sequence number in `wanted` has been received.
+
+        A message whose lock expires in the meantime is received again.
+        """
+        seen, again = set[int](), 0
+        while not seen >= wanted:
+            page = await self._call("receive_messages", _PAGE, max_wait_time=_WAIT)
+            received = {message.sequence_number: message for message in page}
+            self._locked |= received
+            again += len(received.keys() & seen)
+            seen |= received.keys()
+            # If the queue is empty or keeps returning the same messages, the remaining requested messages are gone.
+            if not page or again > len(seen):
+                return
+            yield [received[number] for number in sorted(received)]
+
+    def opened(self, message: ServiceBusReceivedMessage) -> OpenMessage:
+        async def remove(state: str) -> None:  # noqa: ARG001 - `state` is only stored for Event Hubs events
+            await self._call("complete_message", message)
+            del self._locked[message.sequence_number or 0]
+
+        declared = self._services.consumers.get(self._consumer)
+        content = content_of(message)
+        reason = str(content.properties.get(_REASON) or "")
+        received = _delivery(getattr(declared, "source", self._entity.name), message, content)
+        properties = producer_properties(received.properties)
+        delivery = replace(as_first_sent(received), properties=properties)
+        broker_properties, key = _broker_properties(message), None
+        if source := self._entity.once:
+            metadata = {"sequence_number": message.sequence_number, **broker_properties}
+            delivery = replace(delivery, message_id=received.message_id)  # A plain function sees only this id.
+            key = once_queues.key_of(self._services, source, delivery, **metadata)
+        aliases, keys = ids_and_keys(declared, delivery)
+        if key:
+            aliases, keys = frozenset({key.text, key.digest}), frozenset({key.digest})
+        return OpenMessage(
+            failed=FailedMessage(
+                name=f"{self._consumer}:{message.sequence_number}",
+                consumer=self._consumer,
+                source=self._entity.name,
+                reason=reason,
+                description=_description(content),
+                message_id=delivery.message_id,
+                since=_utc(message.enqueued_time_utc),
+                body_bytes=len(delivery.body),
+                aliases=aliases,
+                keys=keys,
+                gap=_session_gap(declared, delivery, reason),
+            ),
+            delivery=delivery,
+            remove=remove,
+            broker_properties=broker_properties,
+            delivery_count=message.delivery_count,
+            was_resubmitted=len(properties) < len(received.properties),
+            encoded_properties={name: content.encoded_properties[name] for name in properties},
+            lost=content.lost,
+            encoded=content.encoded if content.lost else b"",
+            key=key.digest if key else None,
+        )
+
+    async def aclose(self) -> None:
+        """Abandon the messages that are still locked. If that fails, their locks expire."""
+        try:
+            with suppress(ServiceUnavailable):
+                for messages in batched(self._locked.values(), _PAGE):
+                    await gather(map(self._release, messages))
+        finally:
+            async with self._opened:
+                if self._receiver:
+                    with keeping_content():
+                        await self._receiver.close()
+
+    async def _release(self, message: ServiceBusReceivedMessage) -> None:
+        try:
+            await self._call("abandon_message", message)
+        except ServiceUnavailable as error:
+            if not isinstance(error.__cause__, MessageLockLostError):
+                raise
+
+    async def _call(self, method: str, *arguments: object, **options: object) -> Any:
+        if self._entity.once and self._broker is self._services:
+            self._broker = await self._opened.enter_async_context(connected(self._services, self._entity.once))
+        async with self._broker.calling(Service.SERVICE_BUS, str(self._entity), timeout=None):
+            self._receiver = self._receiver or self._connect()
+            request = partial(getattr(self._receiver, method), *arguments, **options)
+            with keeping_content():
+                return await self._services.throttle.call(request)
+
+    def _connect(self) -> ServiceBusReceiver:
+        client, entity, dead = self._broker.service_bus(), self._entity, ServiceBusSubQueue.DEAD_LETTER
+        if entity.subscription:
+            return client.get_subscription_receiver(entity.name, entity.subscription, sub_queue=dead)
+        return client.get_queue_receiver(entity.name, sub_queue=dead)
+
+
+def _session_gap(declared: Declared | None, message: Delivery, reason: str) -> SessionGap | None:
+    """Return the message's session, unless the app recorded the gap when it rejected the message.
+
+    The app records a gap in the message's partition before it dead-letters the message. It cannot do so if the broker
+    dead-letters the message, or if the message has no partition.
+    """
+    if declared is None or not message.session_id:
+        return None
+    consumer = declared.consumer
+    if not isinstance(consumer, IdempotentConsumer) or not consumer.line:
+        return None
+    partitions = [partition_of(consumer, each) for each in deliveries_of(declared, message)]
+    if reason in Reason and all(partitions):
+        return None
+    return SessionGap(message.session_id, next(iter(partitions), None))
+
+
+def _description(content: Content) -> str:
+    description = str(content.properties.get(_DESCRIPTION) or "")
+    parts = [*content.lost, *(f"property {name!r}" for name in content.undecodable_properties)]
+    return f"Its {' and '.join(parts)} cannot be decoded. {description}".rstrip() if parts else description
+
+
+def _delivery(source: str, message: ServiceBusReceivedMessage, content: Content) -> Delivery:
+    properties = {name: value for name, value in content.properties.items() if name not in _ADDED_BY_BROKER}
+    return Delivery(
+        source=source,
+        message_id=None if message.message_id is None else str(message.message_id),
+        body=content.body,
+        attempt=2,  # An attempt above 1 makes the consumer check for a marker before it runs the handler.
+        properties=MappingProxyType(properties),
+        content_type=_text(message.content_type),
+        subject=_text(message.subject),
+        partition_key=message.partition_key,
+        session_id=message.session_id,
+        correlation_id=message.correlation_id,
+        enqueued_at=_utc(message.enqueued_time_utc),
+    )
+
+
+def _broker_properties(message: ServiceBusReceivedMessage) -> dict[str, Any]:
+    """The broker properties to copy when the message is resubmitted.
+
+    A dead-lettered message may have lost its TTL. It is then derived from the creation time and the absolute expiry
+    time, which the sending SDK also wrote.
+    """
+    sent, lifetime = message.raw_amqp_message.properties, message.time_to_live
+    if not lifetime and sent and 0 < (sent.creation_time or 0) < (sent.absolute_expiry_time or 0):
+        lifetime = timedelta(milliseconds=min((sent.absolute_expiry_time or 0) - (sent.creation_time or 0), 2**32))
+    values = {name: getattr(message, name) for name in _BROKER_PROPERTIES}
+    if lifetime and lifetime < _MAX_TIME_TO_LIVE:
+        values["time_to_live"] = lifetime
+    return {name: value for name, value in values.items() if value}
+
+
+def _text(value: object) -> str | None:
+    """Convert a field that should be a string. The SDK returns bytes if the field is not valid UTF-8."""
+    if isinstance(value, bytes):
+        return value.decode(errors="replace")
+    return None if value is None else str(value)
+
+
+def _utc(moment: datetime | None) -> datetime:
+    return (moment or datetime.fromtimestamp(0, UTC)).replace(tzinfo=UTC)
+
+
+def _sequence_number(name: str) -> int:
+    """The sequence number in a name such as `orders:17`, or 0 if the name is invalid."""
+    consumer, _, number = name.rpartition(":")
+    return int(number) if consumer and number.isdecimal() and len(number) < len(str(2**63)) else 0

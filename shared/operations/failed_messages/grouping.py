@@ -1,0 +1,92 @@
+"""Decides which failures have the same cause and the same next step, and words that step for all of them."""
+
+import re
+from collections.abc import Hashable, Iterable, Sequence
+from dataclasses import replace
+from datetime import UTC, datetime
+from os.path import commonprefix
+
+from ...idempotency import Reason
+from ..stuck_work.pending import Step
+from .causes import cause_of
+from .model import FailedMessage, Selection
+
+MAX_NAMES_SHOWN = 50
+"""The most names in a suggested command."""
+_LENGTH = 200
+_VALUE = re.compile(r"[\w.:+-]*\d[\w.:+-]*")
+"""A word with a digit, which is probably an id, an amount or a time."""
+
+
+def pattern_of(cause: str, ids: Iterable[str | None] = ()) -> str:
+    """Remove what differs between messages that fail for the same cause. An exception's class is kept as it is."""
+    name, colon, text = cause.partition(":")
+    if not name.isidentifier():
+        name, colon, text = "", "", cause
+    for id in sorted(filter(None, ids), key=len, reverse=True):
+        text = re.sub(rf"(?<!\w){re.escape(id)}(?!\w)", "#", text)
+    return name + colon + _VALUE.sub("#", text[: 10 * _LENGTH])[:_LENGTH]
+
+
+def cause_key(message: FailedMessage) -> tuple[str, str]:
+    """The description of a `Failed` message names the exception and its line, and then retry counts after a `;`."""
+    if message.reason == Reason.FAILED:
+        return message.reason, message.description.partition(";")[0][:_LENGTH]
+    return message.reason, pattern_of(cause_of(message.description), (message.message_id, *message.aliases))
+
+
+def shared_text(messages: Iterable[FailedMessage]) -> str:
+    """Return how all of these causes begin. The `;` is included, so that line 1 does not select line 12."""
+    causes = [cause_of(each.description)[:_LENGTH] for each in messages]
+    text, separator, _ = commonprefix(causes).partition(";")  # noqa: RUF071 - these are not paths
+    return text + separator
+
+
+def step_key(step: Step | None) -> Hashable:
+    """Remove what differs between items that need the same step."""
+    if step is None:
+        return None
+    return step.advice, step.arguments[:2], step.arguments[3:], step_key(step.otherwise)
+
+
+def exact_filters(members: Sequence[FailedMessage], among: Sequence[FailedMessage]) -> tuple[str, ...]:
+    """Return the options that select all of `members` and no other message, or nothing if no options do."""
+    consumer, reason = members[0].consumer, members[0].reason
+    names = {each.name for each in members}
+    now = datetime.now(UTC)
+    # `Failed` stands for any exception, so it would also select a new bug that appears before the command is run.
+    causes: list[str | None] = [] if reason == Reason.FAILED else [None]
+    for cause in (*causes, shared_text(members).strip()):
+        selection = Selection(consumer=consumer, reason=reason, cause=cause)
+        if names == {each.name for each in among if selection.matches(each, now)}:
+            return "--consumer", consumer, "--reason", reason, *(("--cause", cause) if cause else ())
+    return ()
+
+
+def for_group(steps: Sequence[Step], count: int, filters: Sequence[str] = ()) -> Step:
+    """Combine steps that have one `step_key`. They belong to the oldest of `count` items, which `filters` select.
+
+    The result never discards, and never resubmits beyond retention, because each of those is a decision about one item.
+    """
+    first = steps[0]
+    if count == 1 or not first.arguments[2:]:
+        return first
+    command, action, oldest, *options = first.arguments
+    alternatives = [each.otherwise for each in steps if each.otherwise]
+    otherwise = for_group(alternatives, count, filters) if alternatives else None
+    first = replace(first, otherwise=otherwise)
+    if action == "discard" or "--beyond-retention" in options:
+        advice = f"{first.advice} Decide for one message at a time, beginning with the oldest."
+        return replace(first, advice=advice, arguments=(command, "show", oldest), preparation=())
+    if not first.takes_many:
+        preparation = ("effects", "list") if command == "effects" else first.preparation
+        return replace(first, advice=f"{first.advice} The command covers only the oldest.", preparation=preparation)
+    if filters and action == "resubmit":
+        return replace(first, arguments=(command, action, *filters, *options), facts="")
+    names = list(dict.fromkeys(each.arguments[2] for each in steps))
+    advice = first.advice
+    if action == "resolve" and len(names) > 1:
+        advice += " Leave out each one for which this is not true."
+    if len(names) > MAX_NAMES_SHOWN:
+        advice += f" The command covers the oldest {MAX_NAMES_SHOWN}."
+    return replace(first, advice=advice, arguments=(command, action, *names[:MAX_NAMES_SHOWN], *options), facts="")

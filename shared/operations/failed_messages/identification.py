@@ -1,0 +1,230 @@
+"""Computes a failed message's deduplication key and partition, and finds the message fields that they depend on."""
+
+import json
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, fields
+from typing import Any
+from uuid import UUID
+
+from ...app import Declared
+from ...app.once.messages import KEY_PROPERTY
+from ...idempotency import DeduplicationKey, Delivery, IdempotentConsumer, Outgoing, Property, once
+from ...idempotency.errors import Unwanted
+from ...idempotency.identity.identification import partition_of
+from ...idempotency.identity.keys import KeyPart
+from ...idempotency.identity.resend import identified
+from ...idempotency.storage.partition_key import PartitionKey
+from ...transports.cloud_events import deliveries_in, in_binary
+from ...transports.event_hubs import StreamConsumer
+from ...transports.service_bus import QueueConsumer, SubscriptionConsumer
+from ...transports.webhooks import WebhookConsumer, parked_deliveries
+from ..environment.services import Services
+from .model import OpenMessage
+
+
+def entity_of(declared: Declared) -> str | None:
+    """The queue, topic or event hub that a consumer reads; None for other triggers."""
+    match declared:
+        case QueueConsumer(queue=name) | SubscriptionConsumer(topic=name) | StreamConsumer(hub=name):
+            return name
+    return None
+
+
+def trusts_original_id(declared: Declared) -> bool:
+    """Whether the consumer identifies a message by its `originalMessageId` property."""
+    return bool(getattr(declared.consumer, "trust_original_message_id", None))
+
+
+def as_broker_message(message: Delivery) -> Delivery:
+    """Return the message in the form in which it is sent to a broker.
+
+    If the message is an already parsed CloudEvent, its body holds only the event's data. It is converted to the
+    CloudEvents binary mode, which carries attributes such as `id` and `type` in application properties.
+    """
+    return in_binary(message) if message.meaning else message
+
+
+def deliveries_of(declared: Declared, message: Delivery) -> Sequence[Delivery]:
+    """Return the `Delivery` objects that the consumer would receive if the message were resubmitted.
+
+    Usually there is one. If the body is a batch of events, there is one for each event.
+    """
+    if isinstance(declared, WebhookConsumer):
+        return parked_deliveries(declared, message)
+    if isinstance(declared, QueueConsumer | SubscriptionConsumer | StreamConsumer):
+        consumer, split = declared.consumer, declared.split_event_grid
+        deliveries = deliveries_in(as_broker_message(message), consumer.max_body_bytes, split_event_grid=split)
+        return tuple(identified(each, consumer.name, trusts_original_id(declared)) for each in deliveries)
+    return (message,)
+
+
+def deliveries_when_sent(declared: Declared, message: Outgoing) -> Sequence[Delivery]:
+    """Return the `Delivery` objects that a message to the consumer's entity becomes, except those that it ignores."""
+    carrier = Delivery(
+        source=entity_of(declared) or "",
+        message_id=message.message_id,
+        body=message.body,
+        subject=message.subject,
+        content_type=message.content_type,
+        properties=message.properties,
+        session_id=message.session_id,
+        partition_key=message.partition_key,
+        correlation_id=message.correlation_id,
+    )
+    return [each for each in deliveries_of(declared, carrier) if not _is_ignored(declared, each)]
+
+
+def _is_ignored(declared: Declared, delivery: Delivery) -> bool:
+    try:
+        if (routing := getattr(declared.consumer, "routing", None)) and not delivery.rejection:
+            routing.route(delivery)
+    except Exception as error:  # noqa: BLE001 - the app's selector may raise anything
+        return isinstance(error, Unwanted)
+    return False
+
+
+def key_of(consumer: IdempotentConsumer[Any], delivery: Delivery) -> DeduplicationKey | None:
+    """The deduplication key, or None if the app's `identity` function raises or returns no usable id."""
+    with suppress(Exception):
+        keyed = consumer.as_keyed(delivery)
+        return DeduplicationKey.of(consumer.name, keyed.source, consumer.identity(keyed))
+    return None
+
+
+def marker_id_of(consumer: IdempotentConsumer[Any], delivery: Delivery) -> str | None:
+    """Return the id of the document for the message's deduplication marker, or None if it cannot be computed.
+
+    The document need not exist.
+    """
+    with suppress(Exception):
+        if key := key_of(consumer, delivery):
+            return consumer.for_delivery(delivery).placement.marker_id(delivery, key)
+    return None
+
+
+def possible_keys(services: Services, id: str, source: str | None, container: str | None = None) -> set[str]:
+    """Return the key that each consumer and `once` function would compute if `id` were a message's identity."""
+    keys = set[str]()
+    for name, function in services.runtime.declarations.once.items():
+        if container in (None, function.declaration.container.name):
+            keys |= {DeduplicationKey(name, once.SOURCE, parts).digest for parts in _identities(id)}
+    for consumer, delivery in possible_deliveries(services, id, source, container):
+        keyed = consumer.as_keyed(delivery)
+        keys |= {DeduplicationKey(consumer.name, keyed.source, parts).digest for parts in _identities(id)}
+    return keys
+
+
+def possible_deliveries(
+    services: Services, id: str, source: str | None, container: str | None
+) -> Iterator[tuple[IdempotentConsumer[Any], Delivery]]:
+    """Yield an empty delivery with this message id for each consumer that keeps markers, and each of its sources."""
+    for declared in services.consumers.values():
+        consumer = declared.consumer
+        if isinstance(consumer, IdempotentConsumer) and container in (None, services.runtime.container_of(declared)):
+            route = f"http/{getattr(declared, 'route', '')}"
+            entity = source or entity_of(declared)
+            for each in [entity] if entity else [route, f"{route}/anonymous"]:
+                yield consumer, Delivery(source=each, message_id=id, body=b"")
+
+
+def _identities(text: str) -> set[tuple[KeyPart, ...]]:
+    """Return the likely identities that read as `text`. A key also depends on the types of the parts."""
+    words = tuple(text.split(" "))
+    return {(text,), words, tuple(map(_typed, words))}
+
+
+def _typed(word: str) -> KeyPart:
+    if word.isascii() and word.isdecimal():
+        return int(word)
+    with suppress(ValueError):
+        if str(UUID(word)) == word:
+            return UUID(word)
+    return word
+
+
+def ids_and_keys(declared: Declared | None, message: Delivery) -> tuple[frozenset[str], frozenset[str]]:
+    """Return the ids and identities of a message, or of each event in it if it is a batch, and the digests of the keys.
+
+    A marker, or the record of a session that is waiting for this message, may refer to it by any of them.
+    """
+    if declared is None:
+        stored = message.properties.get(KEY_PROPERTY) if message.source == once.SOURCE else None
+        return frozenset(), frozenset({str(stored)} if stored else ())
+    consumer = declared.consumer
+    if not isinstance(consumer, IdempotentConsumer):
+        return frozenset(), frozenset()
+    deliveries = deliveries_of(declared, message)
+    keys = list(filter(None, (key_of(consumer, each) for each in deliveries)))
+    ids = {*(key.text for key in keys), *(each.message_id or "" for each in deliveries)}
+    return frozenset(ids), frozenset(key.digest for key in keys)
+
+
+def search_terms(declared: Declared | None, message: Delivery) -> set[str]:
+    """Return the ids, keys and partition key values by which the `explain` command finds a failed message."""
+    terms = {message.message_id, message.session_id, message.partition_key, message.correlation_id}
+    ids, keys = ids_and_keys(declared, message)
+    terms |= ids | keys
+    for delivery in deliveries_of(declared, message) if declared else ():
+        consumer, partition = declared and declared.consumer, None
+        if isinstance(consumer, IdempotentConsumer):
+            partition = partition_of(consumer, delivery)
+        if consumer and not partition:
+            partition = _partition_in_body(consumer.store.partition_property, delivery.body)
+        terms |= {delivery.message_id, partition}
+    return {term for term in terms if term}
+
+
+def terms_of(declared: Declared | None, message: OpenMessage) -> set[str]:
+    """Like `search_terms`, with the key of a `once` function's dead-lettered message."""
+    return search_terms(declared, message.delivery) | (message.failed.aliases if message.key else set())
+
+
+def _partition_in_body(definition: str, body: bytes) -> str | None:
+    """Guess the partition key value of a message that the consumer cannot parse.
+
+    Uses the top-level JSON field that has the partition key's name, ignoring case and underscores.
+    """
+    with suppress(ValueError, RecursionError, AttributeError):
+        wanted = PartitionKey.parse(definition).levels[-1].names[-1].replace("_", "").lower()
+        for name, value in json.loads(body).items():
+            if name.replace("_", "").lower() == wanted and isinstance(value, str | int):
+                return str(value)
+    return None
+
+
+@dataclass(frozen=True, slots=True)
+class Reads:
+    """The `Delivery` fields and application properties that an app's `identity` or `partition` function accessed."""
+
+    fields: set[str]
+    properties: set[str]
+
+
+def reads_of(function: Callable[[Delivery], object], delivery: Delivery) -> Reads:
+    """Run an app's `identity` or `partition` function, and record which parts of the delivery it accesses.
+
+    Only an edit to one of those parts can change the function's result.
+    """
+    reads = Reads(set(), set())
+
+    class Properties(Mapping[str, Property]):
+        def __getitem__(self, name: str) -> Property:
+            reads.properties.add(name)
+            return delivery.properties[name]
+
+        def __iter__(self) -> Iterator[str]:
+            return iter(delivery.properties)
+
+        def __len__(self) -> int:
+            return len(delivery.properties)
+
+    class Observed(Delivery):
+        def __getattribute__(self, name: str) -> Any:
+            reads.fields.add(name)
+            return Properties() if name == "properties" else super().__getattribute__(name)
+
+    observed = Observed(**{each.name: getattr(delivery, each.name) for each in fields(delivery) if each.init})
+    with suppress(Exception):
+        function(observed)
+    return reads

@@ -1,0 +1,243 @@
+"""Defines one interface for failed messages, whether they are dead-lettered or parked (saved in a storage table)."""
+
+from collections.abc import AsyncGenerator, Awaitable, Callable, Collection, Mapping, Sequence
+from contextlib import aclosing
+from dataclasses import dataclass, field, replace
+from datetime import datetime, timedelta
+from typing import Any, Protocol
+
+from ...idempotency import Delivery
+from ..errors import Gaps, InvalidRequest
+from ..history.message_ids import MessageIds, prefix_in, require_one
+from ..text import moment
+from .causes import has_cause
+
+
+class NotFound(InvalidRequest):
+    """Nothing has the given name or id. The command line adds the command that lists the names."""
+
+
+@dataclass(frozen=True, slots=True)
+class SessionGap:
+    """The Service Bus session from which a dead-lettered message is missing."""
+
+    session_id: str
+    partition: str | None
+    """None if the consumer's `partition` function fails for the message."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class FailedMessage:
+    """A summary of a failed message for listings, without its body and properties."""
+
+    name: str
+    """The name that operators pass to commands to select this message, such as `orders:17`."""
+    consumer: str
+    """The name of the consumer that received the message, even if that consumer has since been removed from the app.
+
+    If a queue or subscription has no consumer, this is its Service Bus entity path.
+    """
+    source: str
+    """Where the message arrived: the name of a queue, topic or event hub, or `http/<route>`."""
+    reason: str
+    description: str
+    message_id: str | None
+    """The id that the producer gave the message."""
+    since: datetime
+    """When a dead-lettered message was enqueued, or when a failed event was saved (parked) in the storage table."""
+    failed_at: datetime | None = None
+    """When the message was rejected, if that is known. Service Bus does not record when it dead-letters a message."""
+    body_bytes: int
+    state: str | None = None
+    """What an operator did with a failed event that was saved (parked) in the storage table, such as `Discarded`.
+
+    None if no operator has handled the event yet, and for dead-lettered messages.
+    """
+    aliases: frozenset[str] = field(default=frozenset(), repr=False, compare=False)
+    """Other ids of this message: those of the CloudEvents in it, or the result of a custom `identity` function."""
+    keys: frozenset[str] = field(default=frozenset(), repr=False, compare=False)
+    """The digests of its deduplication keys. A parked event has `aliases` and `keys` only after it was opened."""
+    gap: SessionGap | None = field(default=None, repr=False)
+    """Set if the message's session may have continued without it, because the app had no chance to record the gap."""
+
+    @property
+    def identity(self) -> str | None:
+        """The value of `identity=` or the id of a CloudEvent, if the message has exactly one besides `message_id`."""
+        others = self.aliases - self.keys - {self.message_id, ""}
+        return min(others) if len(others) == 1 else None
+
+    @property
+    def identifiers(self) -> MessageIds:
+        return MessageIds(self.consumer, self.name, self.aliases | {self.message_id or ""}, self.keys)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class OpenMessage:
+    """A failed message with its content."""
+
+    failed: FailedMessage
+    delivery: Delivery = field(repr=False)
+    """The message's body and properties. Its id is the one that the producer set, even if it was resubmitted since.
+
+    A dead-lettered CloudEvent still has its envelope. One that was saved to the table of parked events does not.
+    """
+    remove: Callable[[str], Awaitable[None]] = field(repr=False)
+    """Removes the message from the list of failed messages. The argument is the new state, such as `Discarded`.
+
+    A dead-lettered message is deleted. A failed event that was saved in the storage table keeps its row, which is
+    updated with the state. The message must have been opened with `lock=True`.
+    """
+    broker_properties: Mapping[str, Any] = field(default_factory=dict)
+    """Service Bus properties that `Delivery` has no field for, keyed by their `ServiceBusMessage` attribute names."""
+    delivery_count: int | None = None
+    was_resubmitted: bool = False
+    encoded_properties: Mapping[str, bytes] = field(default_factory=dict, repr=False)
+    """The AMQP encoding of a dead-lettered message's application properties, which a copy carries unchanged."""
+    lost: Sequence[str] = ()
+    """The sections of a dead-lettered message that could not be decoded, and that `delivery` therefore lacks."""
+    encoded: bytes = field(default=b"", repr=False)
+    """The whole AMQP message, if any section is `lost`."""
+    key: str | None = field(default=None, repr=False)
+    """The digest of the key of a `once` function's dead-lettered message, if it can be computed."""
+
+    def details(self) -> dict[str, Any]:
+        """Return metadata for display, without the body and property values, which may contain personal data."""
+        failed, delivery = self.failed, self.delivery
+        details = {
+            "name": failed.name,
+            "consumer": failed.consumer,
+            "reason": failed.reason,
+            "description": failed.description,
+            "state": failed.state,
+            "source": delivery.source,
+            "message_id": delivery.message_id,
+            "identity": failed.identity,
+            "since": failed.since.isoformat(),
+            "subject": delivery.subject,
+            "session_id": delivery.session_id,
+            "partition_key": delivery.partition_key,
+            "correlation_id": delivery.correlation_id,
+            "content_type": delivery.content_type,
+            **self.broker_properties,
+            "delivery_count": self.delivery_count,
+            "was_resubmitted": self.was_resubmitted or None,
+            "property_names": sorted(delivery.properties) or None,
+            "body_bytes": len(delivery.body),
+        }
+        return {name: value for name, value in details.items() if value is not None}
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Selection:
+    """Filters for failed messages. By default, all messages that no operator has handled yet are selected."""
+
+    names: frozenset[str] = frozenset()
+    consumer: str | None = None
+    message_id: str | None = None
+    reason: str | None = None
+    cause: str | None = None
+    """Text that the description must contain."""
+    older_than: timedelta | None = None
+    younger_than: timedelta | None = None
+    settled: bool = False
+    """If true, also select failed events in the storage table that an operator already resubmitted or discarded."""
+
+    def matches(self, message: FailedMessage, now: datetime) -> bool:
+        age = now - message.since
+        return (
+            (not self.names or message.name in self.names)
+            and (self.settled or not message.state)
+            and self.consumer in (None, message.consumer)
+            and self.message_id in (None, message.message_id, *message.aliases)
+            and self.reason in (None, message.reason)
+            and (self.cause is None or has_cause(message.description, self.cause))
+            and (self.older_than is None or age >= self.older_than)
+            and (self.younger_than is None or age <= self.younger_than)
+        )
+
+
+class FailedMessages(Protocol):
+    """A source of failed messages, implemented by `DeadLetters` and `ParkedEvents`.
+
+    Methods raise `InvalidRequest` or `ServiceUnavailable`.
+    """
+
+    command: str
+    """The name of the command for this source: `dead-letters` or `parked`."""
+
+    async def find(self, selection: Selection, gaps: Gaps | None = None) -> Sequence[FailedMessage]:
+        """Find the matching messages, ordered by consumer and then by arrival.
+
+        If `gaps` is given, read errors are recorded in it instead of being raised.
+        """
+        ...
+
+    async def identified(self, messages: Sequence[FailedMessage]) -> Sequence[FailedMessage]:
+        """Return the messages with their `aliases` and `keys`."""
+        ...
+
+    def is_name(self, text: str) -> bool:
+        """Whether `text` has the form of a message's name, and begins with a known consumer."""
+        ...
+
+    def open(self, messages: Sequence[FailedMessage], *, lock: bool) -> AsyncGenerator[Sequence[OpenMessage]]:
+        """Read the content of `messages`, which must belong to one consumer, and yield them in batches.
+
+        Messages that no longer exist or are locked by another receiver are skipped.
+        """
+        ...
+
+
+def displayed(message: FailedMessage, details: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the `details` to show below a message's reason and cause, with its time named for what it is."""
+    time = "parked" if message.failed_at else "settled" if message.state else "enqueued"
+    shown = {name: value for name, value in details.items() if name not in ("reason", "description", "since")}
+    return {time: f"{moment(message.since)} UTC", **shown}
+
+
+async def with_any_id(
+    source: FailedMessages, selection: Selection, ids: Collection[str], *, prefixes: bool, gaps: Gaps | None = None
+) -> dict[str, list[FailedMessage]]:
+    """For each of `ids`, find the messages that have it as their broker's id, identity, key or name.
+
+    The names in `selection` are ignored, and its other filters apply. With `prefixes`, the start of a key is enough.
+    """
+    messages = await source.identified(await source.find(replace(selection, names=frozenset()), gaps))
+    identifiers = [(each, each.identifiers) for each in messages]
+    found = {}
+    for id in ids:
+        found[id] = [message for message, own in identifiers if id in own.all]
+        prefix = prefix_in(id)
+        if prefixes and prefix and not found[id]:
+            found[id] = [message for message, own in identifiers if own.completions(prefix)]
+    return found
+
+
+async def open_by_name(source: FailedMessages, name: str) -> OpenMessage:
+    """Read one message without locking it. `name` may be any of its identifiers, or the start of its key.
+
+    Raises `InvalidRequest` unless exactly one message is meant.
+    """
+    failure: InvalidRequest = NotFound(f"{name} was not found. It may have been resubmitted or discarded.")
+    found: Sequence[FailedMessage] = ()
+    try:
+        found = await source.find(Selection(names=frozenset({name}), settled=True))
+    except InvalidRequest as error:  # An id such as `order:7` looks like the name of a message in an unknown queue.
+        failure = error
+    if not found and not source.is_name(name):
+        found = (await with_any_id(source, Selection(settled=True), [name], prefixes=True))[name]
+        found = [each for each in found if not each.state] or found
+        require_one(name, {each.name for each in found})
+    for message in found:
+        opened = await peek(source, message)
+        if opened:
+            return opened
+    raise failure
+
+
+async def peek(source: FailedMessages, message: FailedMessage) -> OpenMessage | None:
+    """Read one message without locking it; None if it is gone."""
+    async with aclosing(source.open([message], lock=False)) as batches:
+        async for batch in batches:
+            return batch[0]
+    return None

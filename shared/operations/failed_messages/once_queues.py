@@ -1,0 +1,76 @@
+"""Names the Service Bus entities that `once` functions read, and computes the keys of their messages."""
+
+from collections import Counter
+from contextlib import suppress
+from typing import Any
+
+from azure.functions import QueueMessage
+from azure.functions.servicebus import ServiceBusMessage
+
+from ...app import SettingsError
+from ...app.configuration.names import resolve
+from ...app.once import messages
+from ...idempotency import DeduplicationKey, Delivery, Rejection
+from ..environment.services import Services
+from ..environment.sources import Kind, Source, once_sources
+
+
+def by_name(services: Services) -> dict[str, Source]:
+    """An entity has the name of its `once` function, or its own path if that function serves several."""
+    sources = [each for each in once_sources(services) if each.kind is Kind.SERVICE_BUS]
+    distinct = {(each.path.lower(), each.connection): each for each in sources}.values()
+    owners, found = Counter(each.owner for each in distinct), dict[str, Source]()
+    for each in distinct:
+        name = each.owner if owners[each.owner] == 1 else each.path
+        is_taken = name in found or name in services.consumers or (name != each.owner and name in owners)
+        found[f"{each.function}/{each.path}" if is_taken else name] = each
+    return found
+
+
+def other_names(services: Services, source: Source) -> set[str]:
+    """Return the names by which an operator may also refer to the entity."""
+    names = {source.owner, source.function, source.path}
+    with suppress(SettingsError):
+        names.add(resolve(source.path, services.target.settings))
+    return names
+
+
+def key_of(services: Services, source: Source, delivery: Delivery, **metadata: Any) -> DeduplicationKey | None:
+    """Return None if `identity` fails, or if it receives something other than the trigger's message."""
+    function = services.runtime.declarations.once[source.owner]
+    if function.parameter not in function.bindings:
+        return None
+    with suppress(Rejection):
+        return messages.key_of(function.declaration, _service_bus_message(delivery, **metadata))
+    return None
+
+
+def accepts(services: Services, name: str, delivery: Delivery) -> bool:
+    """Whether a function with a queue trigger can now compute the key and fingerprint of a message that it parked."""
+    function = services.runtime.declarations.once[name]
+    message: object = _service_bus_message(delivery)
+    if function.bindings[function.parameter]["type"] == "queueTrigger":
+        message = QueueMessage(id=delivery.message_id, body=delivery.body)
+    try:
+        messages.key_of(function.declaration, message)
+        messages.fingerprint_of(function.declaration, message)
+    except Rejection:
+        return False
+    return True
+
+
+def _service_bus_message(delivery: Delivery, **metadata: Any) -> ServiceBusMessage:
+    return ServiceBusMessage(
+        body=delivery.body,
+        message_id=delivery.message_id or "",
+        application_properties=dict(delivery.properties),
+        user_properties=dict(delivery.properties),
+        content_type=delivery.content_type,
+        correlation_id=delivery.correlation_id,
+        label=delivery.subject,
+        subject=delivery.subject,
+        partition_key=delivery.partition_key,
+        session_id=delivery.session_id,
+        enqueued_time_utc=delivery.enqueued_at,
+        **metadata,
+    )

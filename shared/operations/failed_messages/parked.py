@@ -1,0 +1,140 @@
+"""Reads and updates parked events: failed events that are saved in a storage table for an operator.
+
+Event hubs and webhooks need this table because they have no dead-letter queue.
+"""
+
+import re
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Collection, Sequence
+from dataclasses import replace
+from datetime import UTC, datetime
+from itertools import batched
+
+from ...app import Service
+from ...parking.reading import ParkedRows
+from ...transports.parking import Kept
+from ...transports.resubmission import producer_properties
+from ..environment.services import Services
+from ..errors import Gaps, InvalidRequest, gather
+from .identification import ids_and_keys
+from .model import FailedMessage, OpenMessage, Selection
+
+_BATCH = 100
+"""The number of events whose bodies are held in memory at once."""
+_NAME_DIGITS = 12
+"""Operators refer to an event by a hash with this many digits, which is enough to tell a million events apart."""
+_NAME_HASH = re.compile(f"[0-9a-f]{{{_NAME_DIGITS}}}")
+_SEARCHED_BODIES = 200
+"""The maximum number of event bodies that a search reads, because each needs its own request."""
+
+
+class ParkedEvents:
+    """Reads the failed events that were saved for an operator. Implements `FailedMessages`.
+
+    The events of consumers that no longer exist are included.
+    """
+
+    command = "parked"
+
+    def __init__(self, services: Services) -> None:
+        self._services = services
+        self._rows: dict[FailedMessage, Kept] = {}
+
+    async def find(self, selection: Selection, gaps: Gaps | None = None) -> Sequence[FailedMessage]:
+        if gaps:
+            return await gaps.collect(self.find(selection))
+        now, messages = datetime.now(UTC), [message async for message in self._all()]
+        known = {
+            *self._services.consumers,
+            *self._services.runtime.declarations.once,
+            *(message.consumer for message in messages),
+        }
+        if selection.consumer and selection.consumer not in known:
+            raise InvalidRequest(f"Unknown consumer {selection.consumer!r}. Use one of: {', '.join(sorted(known))}.")
+        return [message for message in messages if selection.matches(message, now)]
+
+    async def identified(self, messages: Sequence[FailedMessage]) -> Sequence[FailedMessage]:
+        """Rows are kept after an operator has handled them, so only the newest of those are opened."""
+        settled = sorted((each for each in messages if each.state), key=lambda each: each.since)
+        wanted = [*(each for each in messages if not each.state), *settled[-_SEARCHED_BODIES:]]
+        opened = {each.failed.name: each.failed async for batch in self.open(wanted, lock=False) for each in batch}
+        return [opened.get(each.name, each) for each in messages]
+
+    def is_name(self, text: str) -> bool:
+        consumer, _, digits = text.rpartition(":")
+        is_known = consumer in self._services.consumers or consumer in self._services.runtime.declarations.once
+        return is_known and bool(_NAME_HASH.fullmatch(digits))
+
+    async def searchable(
+        self, id: str, terms: Callable[[OpenMessage], Collection[str]], limit: int, gaps: Gaps
+    ) -> list[tuple[FailedMessage, Collection[str]]]:
+        """Return the first `limit` events with their search terms.
+
+        `terms` needs an event's body, so it is applied only to the newest events that no operator has handled, and to
+        those that have `id` as their name or message id. The only term of any other event is its message id.
+        """
+        rows = list[FailedMessage]()
+        async for message in self._all():
+            if len(rows) == limit:
+                gaps.note(f"Only the first {limit:,} parked events were searched.")
+                break
+            rows.append(message)
+        waiting = sorted((row for row in rows if not row.state), key=lambda row: row.since)
+        if len(waiting) > _SEARCHED_BODIES:
+            gaps.note(f"Only the newest {_SEARCHED_BODIES} parked events were searched by partition, identity and key.")
+        named = [row for row in rows if id in (row.name, row.message_id)]
+        wanted = dict.fromkeys((*named[:_SEARCHED_BODIES], *waiting[-_SEARCHED_BODIES:]))
+        found: list[tuple[FailedMessage, Collection[str]]] = [
+            (row, {row.message_id} if row.message_id else ()) for row in rows if row not in wanted
+        ]
+        async for batch in self.open(list(wanted), lock=False):
+            found += [(each.failed, {*terms(each), *filter(None, [each.failed.message_id])}) for each in batch]
+        return found
+
+    async def open(self, messages: Sequence[FailedMessage], *, lock: bool) -> AsyncGenerator[Sequence[OpenMessage]]:  # noqa: ARG002
+        """Yield the events with their content, in batches.
+
+        `lock` is ignored, because table rows cannot be locked. If two operators resubmit the same event, the consumer
+        treats the second copy as a duplicate.
+        """
+        for batch in batched(messages, _BATCH):
+            yield await gather(map(self._opened, batch))
+
+    async def _all(self) -> AsyncIterator[FailedMessage]:
+        if not self._services.has_storage and Service.STORAGE not in self._services.runtime.declarations.services:
+            return
+        async with self._services.calling(Service.STORAGE):
+            rows = ParkedRows(self._services.storage).all()
+        async for row in self._services.each(Service.STORAGE, rows):
+            message = FailedMessage(
+                name=f"{row.consumer}:{row.place[1].rpartition('-')[2][:_NAME_DIGITS]}",
+                consumer=row.consumer,
+                source=row.position.hub,
+                reason=row.reason,
+                description=row.description,
+                message_id=row.message_id,
+                since=row.parked_at or row.changed_at,
+                failed_at=row.parked_at,
+                body_bytes=row.body_bytes,
+                state=row.state,
+            )
+            self._rows[message] = row
+            yield message
+
+    async def _opened(self, message: FailedMessage) -> OpenMessage:
+        table, row = ParkedRows(self._services.storage), self._rows[message]
+
+        async def remove(state: str) -> None:
+            async with self._services.calling(Service.STORAGE):
+                await table.mark(row, state)
+
+        async with self._services.calling(Service.STORAGE):
+            delivery = await table.opened(row)
+        properties = producer_properties(delivery.properties)
+        as_sent = replace(delivery, properties=properties)
+        aliases, keys = ids_and_keys(self._services.consumers.get(message.consumer), as_sent)
+        return OpenMessage(
+            failed=replace(message, aliases=aliases, keys=keys),
+            delivery=as_sent,
+            remove=remove,
+            was_resubmitted=len(properties) < len(delivery.properties),
+        )

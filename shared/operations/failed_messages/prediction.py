@@ -1,0 +1,229 @@
+"""Predicts what resubmitting a message would do, without running its handler.
+
+It parses the message with the consumer's parser and reads the message's deduplication marker.
+"""
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, replace
+from datetime import datetime, timedelta
+from enum import StrEnum
+from itertools import batched
+from typing import Any, NoReturn
+
+from ...idempotency import (
+    Busy,
+    Delivery,
+    Document,
+    Duplicate,
+    IdempotentConsumer,
+    Ignored,
+    InboxMarker,
+    LatestStateConsumer,
+    Operation,
+    Place,
+    Reason,
+    Rejected,
+    Rejection,
+    Store,
+    Superseded,
+    TransientFailure,
+    UnitOfWork,
+    silent,
+)
+from ...idempotency.diagnostics.code_locations import place_of
+from ...idempotency.effects.stored_claims import StoredClaim
+from ...idempotency.errors import Unwanted
+from ...idempotency.identity.identification import partition_of
+from ...idempotency.identity.named import named_partition
+from ...idempotency.storage.store import MOST_PLACES, read_across, read_many
+from ...transports.consuming import Consumes
+from ..stuck_work.pending import WHY
+from .causes import cause_of
+from .identification import marker_id_of
+
+RETRY_BUDGET = 10.0
+"""Seconds for which transient failures are retried. It is short because an operator is waiting, and can try again."""
+
+
+class Advice(StrEnum):
+    SEND = "send"
+    """The message has not been processed, and its consumer can parse it."""
+    DONE = "done"
+    """The message has already been processed with the same content, or its type is ignored."""
+    SKIP = "skip"
+    """The message would fail again, or could be processed twice."""
+
+
+@dataclass(frozen=True, slots=True)
+class Prediction:
+    advice: Advice
+    why: str
+    is_ignored: bool = False
+    arguments: tuple[str, ...] = ()
+    """The command or options that do what `why` advises for a skipped message."""
+
+
+async def predict(
+    consumer: Consumes, messages: Sequence[Sequence[Delivery]], *, beyond_retention: bool = False
+) -> list[Prediction]:
+    """Predict the outcome of resubmitting each message. Raises `TransientFailure` in an outage.
+
+    Each message is given as a list of `Delivery` objects: usually one, or one per event if its body is a batch of
+    events. If a message's marker may have expired, the advice is to skip it, unless `beyond_retention` is set.
+    """
+    deliveries = [delivery for message in messages for delivery in message]
+    if isinstance(consumer, IdempotentConsumer):
+        now, retention = consumer.clock.now(), None if beyond_retention else retention_of(consumer)
+        reader = replace(read_only(consumer), store=await _ReadOnlyStore.prefetching(consumer, deliveries))
+        predictions = [await _from_marker(reader, delivery, now, retention) for delivery in deliveries]
+    elif isinstance(consumer, LatestStateConsumer):
+        predictions = [_from_content(consumer, delivery) for delivery in deliveries]
+    else:
+        raise TypeError(f"Cannot predict how {consumer.name} handles a resubmitted message.")
+    remaining = iter(predictions)
+    return [_combined([next(remaining) for _ in message]) for message in messages]
+
+
+def read_only(consumer: IdempotentConsumer[Any]) -> IdempotentConsumer[Any]:
+    """Return a copy of the consumer that parses messages and reads markers, but never writes.
+
+    The copy's handler runs only for a message that has no marker. It raises `Superseded`, which prevents a commit and
+    produces the outcome `Stale`. From this copy, `Stale` therefore means "not processed yet".
+    """
+
+    async def unprocessed(message: object, work: UnitOfWork) -> None:  # noqa: ARG001 - required handler signature
+        raise Superseded("Not previously processed.")
+
+    store = _ReadOnlyStore(consumer.store, {})
+    return replace(
+        consumer, store=store, handler=unprocessed, effects=(), versions=None, line=None, cache=None, hook=silent
+    )
+
+
+def retention_of(consumer: Consumes) -> timedelta | None:
+    """The TTL of the consumer's markers, or None if it has no markers or they never expire."""
+    placement = consumer.placement if isinstance(consumer, IdempotentConsumer) else None
+    return placement.retention.duration if isinstance(placement, InboxMarker) else None
+
+
+def raised(error: Exception) -> str:
+    """Describe an exception from the app's code by type and location only. Its text may contain message data."""
+    return f"The app's code raised {place_of(error)}. Fix the code or edit the message."
+
+
+async def _from_marker(
+    reader: IdempotentConsumer[Any], delivery: Delivery, now: datetime, retention: timedelta | None
+) -> Prediction:
+    try:
+        outcome = await reader.consume(delivery, patience=0)
+    except TransientFailure as failure:  # For example, a newer release of this library wrote the marker.
+        return Prediction(Advice.SKIP, str(failure))
+    except Exception as error:  # noqa: BLE001 - one message must not stop the others
+        return Prediction(Advice.SKIP, raised(error))
+    match outcome:
+        case Duplicate(processed_at=at):
+            return Prediction(Advice.DONE, f"Processed at {at:%Y-%m-%d %H:%M:%S} with the same content.")
+        case Ignored(description=description):
+            return Prediction(Advice.DONE, description, is_ignored=True)
+        case Rejected(reason=reason, description=description):
+            return await _stored_refusal(reader, delivery, outcome) or Prediction(
+                Advice.SKIP, f"{reason}: {description}"
+            )
+        case Busy(description=description):
+            return Prediction(Advice.SKIP, description)
+    if retention and delivery.enqueued_at and delivery.enqueued_at + retention <= now:
+        return Prediction(
+            Advice.SKIP,
+            f"Older than the marker retention of {retention.days} days, so it could be processed twice."
+            " Check whether its documents exist; if not, resubmit it beyond retention.",
+            arguments=("--beyond-retention",),
+        )
+    return Prediction(Advice.SEND, "Not previously processed.")
+
+
+async def _stored_refusal(reader: IdempotentConsumer[Any], delivery: Delivery, outcome: Rejected) -> Prediction | None:
+    """Name the step that unblocks a message, if it was rejected only because its marker says so."""
+    partition, id = partition_of(reader, delivery), marker_id_of(reader, delivery)
+    document = await reader.store.read(partition, id) if partition and id else None
+    stored = StoredClaim.of(partition, document) if partition and document else None
+    if stored is None or stored.claim.closed:
+        return None
+    refusal = stored.claim.refusal
+    if refusal is None or refusal.reason != outcome.reason:
+        return None
+    cause = f"{refusal.reason}: {cause_of(refusal.description).rstrip('.')}."
+    if refusal.reason is Reason.UNCERTAIN:
+        return Prediction(Advice.SKIP, f"{cause} Resolve the call first.", arguments=("effects", "list"))
+    why = f"{cause} This is the stored refusal, and no call was made now. Lift it first."
+    return Prediction(Advice.SKIP, why, arguments=("effects", "lift", f"{stored.marker.key}:{partition}", *WHY))
+
+
+def _from_content(consumer: LatestStateConsumer[Any], delivery: Delivery) -> Prediction:
+    if len(delivery.body) > consumer.max_body_bytes:
+        return Prediction(Advice.SKIP, f"TooLarge: The body exceeds {consumer.max_body_bytes:,} bytes.")
+    try:
+        if delivery.rejection:
+            raise delivery.rejection
+        chosen = consumer.for_delivery(delivery)
+        chosen.state(chosen.parse(delivery))
+        named_partition(chosen.partition(delivery), consumer.store)
+    except Unwanted as unwanted:
+        return Prediction(Advice.DONE, str(unwanted), is_ignored=True)
+    except Rejection as rejection:
+        return Prediction(Advice.SKIP, f"{rejection.reason}: {rejection.description}")
+    except Exception as error:  # noqa: BLE001 - one message must not stop the others
+        return Prediction(Advice.SKIP, raised(error))
+    return Prediction(Advice.SEND, "Applied unless a newer version is stored.")
+
+
+def _combined(predictions: Sequence[Prediction]) -> Prediction:
+    """Combine the predictions for the events in one message: SKIP takes precedence, then SEND, then DONE.
+
+    A message can only be sent whole. Any of its events that were already processed are then ignored as duplicates.
+    """
+    for advice in (Advice.SKIP, Advice.SEND):
+        if found := [each for each in predictions if each.advice is advice]:
+            return found[0]
+    return predictions[0] if predictions else Prediction(Advice.DONE, "The batch is empty.")
+
+
+@dataclass(frozen=True, slots=True)
+class _ReadOnlyStore:
+    """A `Store` that never writes, and that can prefetch the markers of many messages in one request."""
+
+    store: Store
+    documents: Mapping[Place, Document | None]
+
+    @classmethod
+    async def prefetching(cls, consumer: IdempotentConsumer[Any], deliveries: Sequence[Delivery]) -> "_ReadOnlyStore":
+        places = [(partition_of(consumer, each), marker_id_of(consumer, each)) for each in deliveries]
+        documents: dict[Place, Document | None] = {
+            (partition, id): None for partition, id in places if partition and id
+        }
+        for some in batched(list(documents), MOST_PLACES):
+            documents |= await read_across(consumer.store, some)
+        return cls(consumer.store, documents)
+
+    @property
+    def partition_property(self) -> str:
+        return self.store.partition_property
+
+    async def read(self, partition: str, id: str, *, bookmark: str | None = None) -> Document | None:
+        if (partition, id) in self.documents:
+            return self.documents[partition, id]
+        return await self.store.read(partition, id, bookmark=bookmark)
+
+    async def read_many(
+        self, partition: str, ids: Sequence[str], *, bookmark: str | None = None
+    ) -> Mapping[str, Document]:
+        return await read_many(self.store, partition, ids, bookmark=bookmark)
+
+    async def read_across(self, places: Sequence[Place]) -> Mapping[Place, Document]:
+        return await read_across(self.store, places)
+
+    async def commit(self, partition: str, operations: Sequence[Operation]) -> NoReturn:  # noqa: ARG002
+        """Write nothing, and report the message as not processed.
+
+        The consumer calls this only to update the marker of a message whose external calls were left unfinished.
+        """
+        raise Superseded("Not previously processed.")

@@ -1,0 +1,328 @@
+"""Resubmits or discards failed messages, so that nothing is lost and nothing is processed twice.
+
+A resubmission first predicts what the consumer would do with the message. It then writes the audit record, sends a
+copy, and only then removes the failed message. It is safe to repeat an interrupted command, or for two operators to run
+it at once: either the broker drops the second copy, or the consumer finds the deduplication marker of the first.
+"""
+
+import asyncio
+from collections.abc import Awaitable, Callable, Collection, Sequence
+from contextlib import aclosing
+from dataclasses import dataclass, field, replace
+from datetime import UTC
+from enum import StrEnum
+from functools import partial
+from itertools import groupby
+
+from ...app import Declared, Service
+from ...idempotency.markers.marker import Marker
+from ...idempotency.ordering.sessions import REPLACES
+from ..audit.originals import snapshot
+from ..audit.trail import Audit, Subject
+from ..environment.consumer_names import consumer_meant
+from ..environment.services import Services
+from ..environment.sources import Source, connected
+from ..errors import InvalidRequest, choices, first_line, gather
+from ..stuck_work import once_keys
+from ..stuck_work.sessions import SessionOrder
+from ..text import with_arguments
+from . import once_queues, once_resubmission
+from .edits import Edit, diff, processed_before_edit
+from .encoded_messages import BODY
+from .identification import deliveries_of, search_terms, terms_of
+from .model import FailedMessage, FailedMessages, OpenMessage
+from .once_dead_letters import OnceQueue
+from .prediction import Advice, Prediction, predict
+from .redelivery import Copy, Redelivery, redelivery_to, redelivery_to_queue, runs_in_process
+
+RESUBMITTED, FOUND_DONE, DISCARDED = "Resubmitted", "Done", "Discarded"
+"""The action names written to the audit trail. They also become a failed event's state in the parked events table."""
+
+
+class Disposition(StrEnum):
+    """What a resubmit or discard command did with a failed message or, in a dry run, would do."""
+
+    RESUBMITTED = "resubmitted"
+    ALREADY_PROCESSED = "already processed"
+    DISCARDED = "discarded"
+    SKIPPED = "skipped"
+    FAILED = "failed again"
+    UNAVAILABLE = "unavailable"
+
+    @property
+    def removes(self) -> bool:
+        """Whether this outcome takes the message off the list of failed messages."""
+        return self in (Disposition.RESUBMITTED, Disposition.ALREADY_PROCESSED, Disposition.DISCARDED)
+
+    def label(self, *, dry_run: bool) -> str:
+        verb = "removed (already processed)" if self is Disposition.ALREADY_PROCESSED else self.value
+        return f"would be {verb}" if dry_run and self.removes else verb
+
+
+_DISPOSITIONS = {
+    Advice.SEND: Disposition.RESUBMITTED,
+    Advice.DONE: Disposition.ALREADY_PROCESSED,
+    Advice.SKIP: Disposition.SKIPPED,
+}
+
+
+@dataclass(frozen=True, slots=True)
+class Result:
+    name: str
+    outcome: Disposition
+    detail: str
+    diff: Sequence[str] = ()
+    """The unified diff, if the message was edited."""
+    why: str = field(default="", repr=False)
+    """`detail` without the command or options at its end. Empty if it has none."""
+
+    @classmethod
+    def of(cls, name: str, prediction: Prediction, diff: Sequence[str] = ()) -> "Result":
+        detail = with_arguments(prediction.why, prediction.arguments)
+        return cls(name, _DISPOSITIONS[prediction.advice], detail, diff, prediction.why)
+
+
+type Report = Callable[[Result], None]
+"""A callback that receives each message's result. A reported change is not undone if the command fails later."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Resubmission:
+    services: Services
+    source: FailedMessages
+    audit: Audit | None
+    """Records the changes in the audit trail. None makes this a dry run."""
+    edit: Edit = field(default_factory=Edit)
+    beyond_retention: bool = False
+    """If True, resubmit even a message so old that its deduplication marker may have expired.
+
+    Such a message could be processed twice.
+    """
+    to: str | None = None
+    """The name of the consumer to resubmit a message to, if its original consumer no longer exists."""
+
+    async def run(self, messages: Sequence[FailedMessage], report: Report) -> None:
+        """Resubmit each consumer's messages in order. Raises `InvalidRequest` or `ServiceUnavailable`."""
+        successor = self.to and consumer_meant(self.services, self.to, self.services.consumers)
+        if successor != self.to:
+            await replace(self, to=successor).run(messages, report)
+            return
+        queues = once_queues.by_name(self.services) if self.source.command == "dead-letters" else {}
+        self._validate(messages, queues)
+        for consumer, group in groupby(messages, key=lambda message: message.consumer):
+            if consumer in queues:
+                await self._resubmit_to_once_queue(queues[consumer], list(group), report)
+                continue
+            if consumer in self.services.runtime.declarations.once:
+                await _in_batches(self.source, list(group), self._resubmit_once, report, lock=False)
+                continue
+            declared = self.services.consumers.get(self.to or consumer)
+            if declared is None:
+                why = f"This app has no consumer {consumer}. Discard the message, or name the consumer's successor."
+                for message in group:
+                    report(Result.of(message.name, Prediction(Advice.SKIP, why, arguments=("--to", "CONSUMER"))))
+                continue
+            async with aclosing(redelivery_to(self.services, declared)) as redelivery:
+                resubmit = partial(self._resubmit, declared, redelivery, SessionOrder(declared))
+                await _in_batches(self.source, list(group), resubmit, report, lock=self.audit is not None)
+
+    def _validate(self, messages: Sequence[FailedMessage], once_entities: Collection[str]) -> None:
+        consumers = self.services.consumers
+        if self.edit.is_for_one_message and len(messages) != 1:
+            raise InvalidRequest(f"A new body or id applies to one message, but {len(messages)} are selected.")
+        once = {*self.services.runtime.declarations.once, *once_entities}
+        if self.to and self.to not in consumers:
+            problem = "A `once` function cannot be a successor" if self.to in once else f"Unknown consumer {self.to!r}"
+            raise InvalidRequest(f"{problem}. {choices(consumers)}")
+        if self.to and any(message.consumer in (*consumers, *once) for message in messages):
+            raise InvalidRequest("A successor applies only to messages whose consumer no longer exists.")
+        for name in sorted({self.to or message.consumer for message in messages} & consumers.keys()):
+            if runs_in_process(consumers[name]):
+                self.services.require_settings(name)
+
+    async def _resubmit(
+        self, declared: Declared, redelivery: Redelivery, order: SessionOrder, batch: Sequence[OpenMessage]
+    ) -> list[Result]:
+        copies = [self._copy(declared, each) for each in batch]
+        deliveries = [deliveries_of(declared, copy.delivery) for copy in copies]
+        async with self.services.calling(Service.COSMOS):
+            predicted = await predict(declared.consumer, deliveries, beyond_retention=self.beyond_retention)
+        checked = [await self._checked(redelivery, *pair) for pair in zip(copies, predicted, strict=True)]
+        async with self.services.calling(Service.COSMOS):
+            for index, (copy, prediction) in enumerate(zip(copies, checked, strict=True)):
+                if self.edit and prediction.advice is Advice.SEND:
+                    earlier = await processed_before_edit(declared, copy.original.delivery)
+                    checked[index] = _with_warning(prediction, earlier)
+            planned = [(copies[index], prediction) for index, prediction in await order.plan(deliveries, checked)]
+        return await self._results(declared, redelivery, planned)
+
+    async def _resubmit_to_once_queue(self, source: Source, messages: Sequence[FailedMessage], report: Report) -> None:
+        async with (
+            connected(self.services, source) as broker,
+            aclosing(redelivery_to_queue(broker, source.entity, sessions=source.sessions)) as redelivery,
+        ):
+            queue = OnceQueue(self.services, broker, source)
+
+            async def resubmit(batch: Sequence[OpenMessage]) -> list[Result]:
+                plans = [await queue.plan(each, self.edit, beyond_retention=self.beyond_retention) for each in batch]
+                checked = [(copy, await self._checked(redelivery, copy, prediction)) for copy, prediction in plans]
+                return await self._results(None, redelivery, checked)
+
+            await _in_batches(self.source, messages, resubmit, report, lock=self.audit is not None)
+
+    async def _results(
+        self, declared: Declared | None, redelivery: Redelivery, planned: Sequence[tuple[Copy, Prediction]]
+    ) -> list[Result]:
+        failures = await self._carry_out(self.audit, declared, redelivery, planned) if self.audit else {}
+        results = []
+        for copy, prediction in planned:
+            changes = diff(copy.original.delivery, copy.delivery) if self.edit else ()
+            if copy.name in failures:
+                results.append(Result(copy.name, Disposition.FAILED, failures[copy.name], changes))
+            else:
+                results.append(Result.of(copy.name, prediction, changes))
+        return results
+
+    async def _resubmit_once(self, batch: Sequence[OpenMessage]) -> list[Result]:
+        """Resubmit messages that a `once` function has parked."""
+        results = []
+        for message in batch:
+            failed, copy = message.failed, self.edit.apply_content(message.delivery)
+            prediction = await once_resubmission.predict(self.services, message)
+            if self.edit and prediction.advice is Advice.SEND and (key := once_keys.key_of(message)):
+                found = await once_keys.marker_of(self.services, failed.consumer, key)
+                prediction = _with_warning(prediction, found[1] if found else None)
+            changes = diff(message.delivery, copy) if self.edit else ()
+            if self.audit and prediction.advice is not Advice.SKIP:
+                action = RESUBMITTED if prediction.advice is Advice.SEND else FOUND_DONE
+                kept = snapshot(message) | {"diff": changes} if self.edit else None
+                subject = Subject(failed.name, failed.message_id, search_terms(None, message.delivery), kept)
+                async with self.audit.recording(action, [subject], self.edit.parameters()):
+                    if prediction.advice is Advice.SEND:
+                        await once_resubmission.send(self.services, failed.consumer, copy, self.edit.new_id)
+                    await message.remove(action)
+            results.append(Result.of(failed.name, prediction, changes))
+        return results
+
+    def _copy(self, declared: Declared, message: OpenMessage) -> Copy:
+        delivery = self.edit.apply(declared, message.delivery)
+        # After a message fails, a consumer that preserves order blocks its Service Bus session until that message is
+        # resubmitted. An edit can change the message's id. Record the old id, so that the consumer recognizes the copy.
+        if self.edit and getattr(declared.consumer, "line", None):
+            first, *_ = deliveries_of(declared, message.delivery) or [message.delivery]
+            delivery = replace(delivery, properties={**delivery.properties, REPLACES: first.message_id or ""})
+        return Copy(message, delivery)
+
+    async def _checked(self, redelivery: Redelivery, copy: Copy, prediction: Prediction) -> Prediction:
+        if lost := [section for section in copy.original.lost if section != BODY or self.edit.body is None]:
+            why = f"Its {' and '.join(lost)} cannot be decoded. Discard the message"
+            if lost == [BODY]:
+                return Prediction(Advice.SKIP, f"{why}, or replace the body.", arguments=("--body", "FILE"))
+            return Prediction(Advice.SKIP, f"{why}.")
+        if prediction.is_ignored and self.edit:
+            return Prediction(Advice.SKIP, f"{prediction.why} Check the edit, or discard the message.")
+        if prediction.advice is Advice.SEND:
+            try:
+                await redelivery.check(copy)
+            except ValueError as error:
+                return Prediction(Advice.SKIP, f"The broker would refuse it: {first_line(error)}.")
+        return prediction
+
+    async def _carry_out(
+        self,
+        audit: Audit,
+        declared: Declared | None,
+        redelivery: Redelivery,
+        planned: Sequence[tuple[Copy, Prediction]],
+    ) -> dict[str, str]:
+        """Write the audit records, send the copies, and remove the originals from the failed messages.
+
+        Returns the failure reason of each message that failed again, keyed by message name.
+        """
+        options = {"beyond_retention": self.beyond_retention, "to": self.to}
+        parameters = self.edit.parameters() | {name: value for name, value in options.items() if value}
+        failures: dict[str, str] = {}
+        for advice, action in ((Advice.SEND, RESUBMITTED), (Advice.DONE, FOUND_DONE)):
+            copies = [copy for copy, prediction in planned if prediction.advice is advice]
+            subjects = [self._subject(declared, copy) for copy in copies]
+            async with audit.recording(action, subjects, parameters) as failed:
+                if copies and advice is Advice.SEND:
+                    failures |= await redelivery.deliver(copies)
+                    failed.update(failures)
+                await gather(copy.original.remove(action) for copy in copies if copy.name not in failures)
+        return failures
+
+    def _subject(self, declared: Declared | None, copy: Copy) -> Subject:
+        original = copy.original
+        terms = terms_of(declared, original)
+        if not self.edit:
+            return Subject(copy.name, original.failed.message_id, terms)
+        kept = snapshot(original) | {"diff": diff(original.delivery, copy.delivery)}
+        return Subject(copy.name, original.failed.message_id, terms | search_terms(declared, copy.delivery), kept)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Discard:
+    """Removes failed messages without processing them. The audit trail keeps their content."""
+
+    services: Services
+    source: FailedMessages
+    audit: Audit | None
+    """Records the removals in the audit trail. None makes this a dry run."""
+
+    async def run(self, messages: Sequence[FailedMessage], report: Report) -> None:
+        """Discard the messages and report each result. Raises `InvalidRequest` or `ServiceUnavailable`."""
+        for _, group in groupby(messages, key=lambda message: message.consumer):
+            await _in_batches(self.source, list(group), self._discard, report, lock=self.audit is not None)
+
+    async def _discard(self, batch: Sequence[OpenMessage]) -> list[Result]:
+        if self.audit:
+            declared = self.services.consumers.get(batch[0].failed.consumer)
+            subjects = [
+                Subject(each.failed.name, each.failed.message_id, terms_of(declared, each), snapshot(each))
+                for each in batch
+            ]
+            async with self.audit.recording(DISCARDED, subjects):
+                await gather(each.remove(DISCARDED) for each in batch)
+        return [Result(each.failed.name, Disposition.DISCARDED, "The audit trail keeps a copy.") for each in batch]
+
+
+def _with_warning(prediction: Prediction, original: Marker | None) -> Prediction:
+    """Say if the message was processed under the id that it had before the edit."""
+    if original is None or original.claim:
+        return prediction
+    at = f"{original.processed_at.astimezone(UTC):%Y-%m-%d %H:%M:%S} UTC"
+    why = f"The old id {original.message_id} was processed at {at}. Under another id, this message is applied as well."
+    return replace(prediction, why=why)
+
+
+async def _in_batches(
+    source: FailedMessages,
+    messages: Sequence[FailedMessage],
+    process: Callable[[Sequence[OpenMessage]], Awaitable[Sequence[Result]]],
+    report: Report,
+    *,
+    lock: bool,
+) -> None:
+    """Process the messages in batches.
+
+    If the task is cancelled, the current batch is finished first. Otherwise Ctrl-C could leave a message in the
+    dead-letter queue after its copy was sent.
+    """
+    remaining = dict.fromkeys(message.name for message in messages)
+
+    async def finish(batch: Sequence[OpenMessage]) -> None:
+        for result in await process(batch):
+            remaining.pop(result.name, None)
+            report(result)
+
+    async with aclosing(source.open(messages, lock=lock)) as batches:
+        async for batch in batches:
+            task = asyncio.create_task(finish(batch))
+            try:
+                await asyncio.shield(task)
+            except asyncio.CancelledError:
+                await task
+                raise
+    for name in remaining:
+        report(Result(name, Disposition.UNAVAILABLE, "Not found, or locked by another receiver."))

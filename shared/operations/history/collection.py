@@ -1,0 +1,193 @@
+"""Collects the history of a message or partition from the database, the brokers, the audit trail and telemetry."""
+
+import asyncio
+import json
+from collections import defaultdict
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
+from datetime import timedelta
+from itertools import chain
+
+from ...idempotency import Marker, Reason, once
+from ...idempotency.ordering.sessions import AWAITED
+from ..audit.trail import Action
+from ..database.markers import published_id
+from ..environment.insights import NoTelemetry
+from ..environment.services import Services
+from ..errors import Gaps
+from ..failed_messages.causes import cause_of
+from ..failed_messages.model import FailedMessage
+from ..status.message_state import attempts_of
+from ..stuck_work import sessions
+from .duplicates import duplicate_deliveries
+from .marker_events import MarkerEvents
+from .resolver import records_of
+from .timeline import Event as Event
+from .timeline import Link, in_causal_order
+
+UNKNOWN = "No record found. The message is still queued, was never received, or its marker has expired."
+_AFTER_CALLS = (Reason.UNCERTAIN, Reason.UNACCOUNTED, Reason.REFUSED)
+
+
+@dataclass(frozen=True, slots=True)
+class History:
+    events: Sequence[Event]
+    """The events in causal order, which is oldest first unless clocks disagree."""
+    documents: Sequence[str]
+    """One line of text for each partition found, listing the newest documents that handlers wrote there."""
+    partitions: Sequence[tuple[str, str]] = field(default=(), repr=False)
+    """The container and partition of each line in `documents`."""
+    once_keys: Sequence[Marker] = field(default=(), repr=False)
+    """The markers of `once` functions, whose keys an operator may have to resolve."""
+
+
+async def history(services: Services, id: str, source: str | None, gaps: Gaps) -> History:
+    """Collect the history of the message or partition that `id` identifies. `records_of` describes the arguments."""
+    records = await records_of(services, id, source, gaps)
+    published = [published_id(out) for each in records.processed for out in each.published]
+    others = [other for each in records.messages for other in sorted(each.ids | each.keys) if other]
+    ids = list(dict.fromkeys((id, *published, *others)))
+    blocked, duplicates, attempts = await asyncio.gather(
+        gaps.collect(_blocked(services, set(ids))) if records.has_database else asyncio.sleep(0, []),
+        _duplicates(services, [each.marker for each in records.processed], gaps),
+        attempts_of(services, ids, gaps),
+    )
+    processed = [MarkerEvents.of(each, records.actions) for each in records.processed]
+    actions = [(each, _action(each)) for each in records.actions]
+    failures = [(each, _failure("dead-lettered", each, records.actions)) for each in records.dead_letters]
+    failures += [(each, _failure("parked", each, records.actions)) for each in records.parked]
+    events = [
+        *chain.from_iterable(each.events for each in processed),
+        *(event for _, event in (*failures, *actions)),
+        *blocked,
+        *duplicates,
+        *(
+            Event(each.at, each.consumer, each.what, each.text, each.message_id, failed=each.failed)
+            for each in attempts
+        ),
+    ]
+    ordered = in_causal_order(events, _links(events, processed, failures, actions))
+    once_keys = [each.marker for each in records.processed if each.marker.source == once.SOURCE]
+    return History(ordered, list(records.documents.values()), list(records.documents), once_keys)
+
+
+def _links(
+    events: Sequence[Event],
+    processed: Sequence[MarkerEvents],
+    failures: Sequence[tuple[FailedMessage, Event]],
+    actions: Sequence[tuple[Action, Event]],
+) -> Iterator[Link]:
+    """Yield the pairs of events whose order follows from what they are."""
+    of_message: Mapping[str, list[Event]] = defaultdict(list)
+    for event in events:
+        of_message[event.message_id].append(event)
+
+    def labelled(what: str, consumer: str, id: str) -> list[Event]:
+        return [each for each in of_message[id] if (each.what, each.who) == (what, consumer)]
+
+    for each in processed:
+        marker = each.marker
+        yield from each.links
+        yield from ((each.end, later) for later in labelled("duplicate delivery", marker.consumer, marker.message_id))
+        if marker.claim:
+            yield from ((each.end, later) for later in labelled("session blocked", marker.consumer, marker.message_id))
+        for sent in each.published:
+            yield from ((sent, later) for later in of_message[sent.sends] if later not in each.events)
+        for message, event in failures:
+            if message.consumer == marker.consumer and marker.message_id in message.identifiers.ids:
+                yield from ((cause, event) for cause in _causes(message, each))
+        if each.end.what == "resolved":
+            yield from ((event, each.end) for action, event in actions if action.subject == marker.key)
+    for message, event in failures:
+        yield from ((event, later) for action, later in actions if action.subject == message.name)
+        yield from ((event, later) for later in labelled("session blocked", message.consumer, event.message_id))
+
+
+def _causes(message: FailedMessage, processed: MarkerEvents) -> Sequence[Event]:
+    """Return the events of a message's marker that led to its failure, rather than came from a later copy."""
+    claim = processed.marker.claim
+    if message.state:
+        return ()
+    if message.reason == Reason.FINGERPRINT_MISMATCH:
+        return processed.events[-1:]
+    if message.failed_at:
+        return [processed.end] if claim and claim.refusal and claim.refusal.reason == message.reason else ()
+    if claim and processed.end.what != "in progress":
+        return [processed.end]
+    return processed.calls[:1] if message.reason in _AFTER_CALLS else ()
+
+
+def _failure(what: str, message: FailedMessage, actions: Sequence[Action]) -> Event:
+    state = f" ({message.state})" if message.state else ""
+    text = f"{message.name}{state}, message {message.message_id}, {message.reason}: {message.description}"
+    cause = ": ".join(filter(None, (message.reason, cause_of(message.description))))
+    at = message.failed_at or message.since
+    if message.state and not message.failed_at:  # `since` is the time at which an operator settled it.
+        at = min([at, *(each.at for each in actions if each.subject == message.name)]) - timedelta.resolution
+    return Event(
+        at,
+        message.consumer,
+        what,
+        text,
+        message.message_id or "",
+        failed=True,
+        summary=f"{cause} ({message.name})",
+        time_known=message.failed_at is not None,
+    )
+
+
+def _action(action: Action) -> Event:
+    given = action.parameters
+    parameters = f" {json.dumps(given, ensure_ascii=False)}" if given else ""
+    if "done" in given:
+        change = f"{given.get('effect')} as {'done' if given['done'] else 'not done'}"
+    else:
+        edited = {"body_sha256", "partition_key", "subject", "set_properties", "remove_properties"} & given.keys()
+        change = action.subject + (f" as {given['new_id']}" if "new_id" in given else "") + ", edited" * bool(edited)
+    outcome = "" if action.outcome == "succeeded" else f" ({action.outcome})"
+    return Event(
+        action.at,
+        action.who,
+        action.action,
+        f"{action.subject}{parameters}, outcome {action.outcome}, reason: {action.why}",
+        action.message_id,
+        failed=action.outcome.startswith("failed"),
+        summary=f"{change}{outcome}: {action.why}",
+    )
+
+
+async def _blocked(services: Services, terms: set[str]) -> list[Event]:
+    """A session records only the second in which its list of missing messages last changed."""
+    return [
+        Event(
+            each.since,
+            each.owner,
+            "session blocked",
+            f"{each.name}: {each.description}",
+            each.message_id,
+            failed=True,
+            summary=f"{each.description} ({each.name})",
+            time_known=False,
+        )
+        for each in await sessions.find(services)
+        if terms & {each.partition, *(entry["messageId"] for entry in each.stored.body[AWAITED])}
+    ]
+
+
+async def _duplicates(services: Services, markers: Sequence[Marker], gaps: Gaps) -> list[Event]:
+    try:
+        found = await duplicate_deliveries(services, markers)
+    except NoTelemetry as why:
+        gaps.note(f"Duplicate deliveries are not shown (Application Insights: {why}).")
+        return []
+    return [
+        Event(
+            each.at,
+            each.marker.consumer,
+            "duplicate delivery",
+            f"changed nothing: delivery {each.delivery_attempt}, attempt {each.attempt_id}, key {each.marker.key}",
+            each.marker.message_id,
+            summary=f"changed nothing: message {each.marker.message_id}, delivery {each.delivery_attempt}",
+        )
+        for each in found
+    ]

@@ -1,0 +1,158 @@
+"""Reads the events of a message's history from its marker: the external calls, the result and what was published."""
+
+import json
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+from datetime import UTC, datetime
+from itertools import pairwise
+
+from ...idempotency import Marker
+from ...idempotency.markers.claims import EffectRecord
+from ...idempotency.once import SOURCE as ONCE
+from ...idempotency.outbox.stored_messages import field_of
+from ..audit.trail import Action
+from ..database.cosmos_queries import Stored
+from ..database.markers import Processing, published_id
+from ..failed_messages.causes import cause_of
+from ..text import moment
+from .timeline import Event, Link
+
+_MAX_RECORD, _MAX_SHOWN_RESULT = 200, 60
+
+
+@dataclass(frozen=True, slots=True)
+class MarkerEvents:
+    marker: Marker
+    calls: Sequence[Event]
+    end: Event
+    """The commit, or the state in which the message was left."""
+    published: Sequence[Event]
+
+    @classmethod
+    def of(cls, processing: Processing, actions: Sequence[Action]) -> "MarkerEvents":
+        marker = processing.marker
+        calls = sorted(_call(marker, name, record) for name, record in marker.effects.items())
+        outbox = sorted(processing.published, key=lambda each: each.body.get("sequence", 0))
+        return cls(marker, calls, _end(processing, actions), [_published(marker, each) for each in outbox])
+
+    @property
+    def events(self) -> list[Event]:
+        return [*self.calls, self.end, *self.published]
+
+    @property
+    def links(self) -> Iterator[Link]:
+        return pairwise(self.events)
+
+
+def result_of(marker: Marker) -> str:
+    """Describe briefly what the handler or the `once` function returned. Empty if that was nothing."""
+    result = marker.result
+    if marker.source == ONCE and isinstance(result, str):
+        recorded = json.loads(result)
+        result = recorded["return"] if recorded.keys() == {"return"} else recorded
+    return "" if result is None else f"result {_clipped(_json(result), _MAX_SHOWN_RESULT)}"
+
+
+def _end(processing: Processing, actions: Sequence[Action]) -> Event:
+    marker, expiry = processing.marker, processing.stored.expires_at
+    is_once = marker.source == ONCE
+    subject = f"message {marker.message_id}" + ("" if is_once else f" from {marker.source}")
+    what, cause, failed = _once_state(marker, actions) if is_once else _state(marker)
+    result = f"result {_json(marker.result)}"
+    if is_once and isinstance(marker.result, str):
+        result = f"recorded {_clipped(marker.result, _MAX_RECORD)}"
+    parts = [
+        subject,
+        f"delivery {marker.delivery_attempt}, attempt {marker.attempt_id}, key {marker.key}",
+        *([] if marker.claim else [result]),
+        f"marker expires {moment(expiry)}" if expiry else "marker does not expire",
+    ]
+    summary = ", ".join(filter(None, (subject, result_of(marker))))
+    return Event(
+        marker.processed_at,
+        marker.consumer,
+        what,
+        ", ".join(parts) + (f": {cause}" if cause else ""),
+        marker.message_id,
+        failed=failed,
+        summary=f"{cause} ({summary})" if cause else summary,
+        time_known=what != "crashed",
+    )
+
+
+def _state(marker: Marker) -> tuple[str, str, bool]:
+    """Return the event's label, its cause, and whether it is a failure."""
+    match marker.claim:
+        case None:
+            return "processed", "", False
+        case claim if claim.refusal and claim.closed:
+            return "not committed", "An operator has since closed it.", False
+        case claim if claim.refusal:
+            return claim.refusal.reason.value, "Nothing was committed.", True
+        case claim if claim.is_live(datetime.now(UTC)):
+            return "in progress", "", False
+    return "not committed", "", True
+
+
+def _once_state(marker: Marker, actions: Sequence[Action]) -> tuple[str, str, bool]:
+    answers = [each for each in actions if each.subject == marker.key and each.outcome == "succeeded"]
+    match marker.claim:
+        case None if answers and answers[-1].parameters.get("done"):
+            return "resolved", "An operator recorded the work as done.", False
+        case None:
+            return "processed", "", False
+        case claim if claim.refusal:
+            return "stopped", "Its call failed or crashed, so the work may or may not be done.", True
+        case claim if claim.is_live(datetime.now(UTC)):
+            return "running", "", False
+    return "crashed", f"Its worker was last seen at {moment(marker.processed_at)[:19]}.", True
+
+
+def _call(marker: Marker, name: str, record: EffectRecord) -> Event:
+    claim, refusal = marker.claim, record.refusal
+    # Version 0.1.0 recorded a provider's refusal only for the whole message.
+    if claim and claim.is_final and not claim.closed and record.in_doubt:
+        refusal = claim.refusal if sum(each.in_doubt for each in marker.effects.values()) == 1 else None
+    result, is_problem = "", True
+    if refusal:
+        state = f"refused: {cause_of(refusal.description)}"
+    elif record.invalid:
+        state = f"completed, but its result cannot be stored: {record.invalid}"
+    elif record.done:
+        state, is_problem = "completed, according to an operator" if record.resolved else "completed", False
+        result = "" if record.repeatable else f": {_json(record.result)}"  # A repeatable call's result is not kept.
+    elif claim and not claim.refusal and claim.is_live(datetime.now(UTC)):
+        state, is_problem = "no result yet", False
+    else:
+        state = "outcome unknown"
+    return Event(
+        record.begun_at,
+        marker.consumer,
+        f"effect {name}",
+        state + result,
+        marker.message_id,
+        failed=is_problem and claim is not None,
+        summary=state + _clipped(result, _MAX_SHOWN_RESULT),
+    )
+
+
+def _published(marker: Marker, stored: Stored) -> Event:
+    """The event has the time of the commit. The time of sending is recorded after a receiver may have handled it."""
+    id, refusal = published_id(stored), stored.body.get("parked") or stored.body.get("refused")
+    if sent := stored.body.get("sentAt"):
+        state, at = "sent", sent
+    elif refusal:
+        state, at = f"refused: {refusal['reason']}, {refusal['description']}", refusal["at"]
+    else:
+        state, at = "not sent yet", None
+    summary = f"message {id} to {field_of(stored.body, 'destination')}, {state}"
+    text = f"{summary} (at {moment(datetime.fromisoformat(at))})" if at else summary
+    return Event(marker.processed_at, marker.consumer, "published", text, marker.message_id, id, bool(refusal), summary)
+
+
+def _json(value: object) -> str:
+    return json.dumps(value, ensure_ascii=False)
+
+
+def _clipped(text: str, length: int) -> str:
+    return text if len(text) <= length else f"{text[:length]}…"

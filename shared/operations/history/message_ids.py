@@ -1,0 +1,96 @@
+"""Defines the identifiers of a message, and decides whether two stored records are about the same message.
+
+No record has all identifiers. A marker has the identity and the key, a log record the broker's id and the key, and a
+failed message or an audit entry also has a name.
+"""
+
+import re
+from collections.abc import Collection, Iterable
+from dataclasses import dataclass
+
+from ..errors import InvalidRequest
+
+KEY = re.compile(r"[0-9a-f]{40}")
+_PREFIX = re.compile(r"([0-9a-f]{8,63})…?")
+"""The start of a key or of a generated message id. Tables print these with an ellipsis, which may be pasted too."""
+_HASH = re.compile(r"\b([0-9a-f]{8})[0-9a-f]{24,56}\b")
+_MAX_LISTED = 10
+
+
+@dataclass(frozen=True, slots=True)
+class MessageIds:
+    """The identifiers that one record has for its message."""
+
+    consumer: str
+    name: str = ""
+    """The name of a dead letter or parked message, such as `orders:17`."""
+    ids: frozenset[str] = frozenset()
+    """The broker's id and the identity."""
+    keys: frozenset[str] = frozenset()
+    """The digests of the deduplication keys. A batch of events has several, and a malformed message may have none."""
+
+    @property
+    def all(self) -> frozenset[str]:
+        return (self.ids | self.keys | {self.name}) - {""}
+
+    def completions(self, prefix: str) -> set[str]:
+        """Return the keys and generated ids that begin with `prefix`."""
+        return {each for each in self.ids | self.keys if _HASH.fullmatch(each) and each.startswith(prefix)}
+
+
+class KnownMessages:
+    """A growing set of records, which recognizes other records of the same messages.
+
+    Keys decide if both records have one, because a producer may give two messages the same id.
+    """
+
+    def __init__(self, records: Iterable[MessageIds] = ()) -> None:
+        self.records: dict[MessageIds, None] = {}
+        self.keys: set[str] = set()
+        self._names: set[tuple[str, str]] = set()
+        self._ids: set[tuple[str, str]] = set()
+        self._ids_without_key: set[tuple[str, str]] = set()
+        self.add(records)
+
+    def add(self, records: Iterable[MessageIds]) -> None:
+        for record in records:
+            self.records[record] = None
+            self.keys |= record.keys
+            self._names |= _named_ids(record)
+            self._ids |= _scoped_ids(record)
+            if not record.keys:
+                self._ids_without_key |= _scoped_ids(record)
+
+    def __contains__(self, record: MessageIds) -> bool:
+        if not self._names.isdisjoint(_named_ids(record)) or not self.keys.isdisjoint(record.keys):
+            return True
+        ids = self._ids_without_key if record.keys else self._ids
+        return not ids.isdisjoint(_scoped_ids(record))
+
+
+def shortened(text: str) -> str:
+    """Cut each key and generated id in `text` to the eight digits that a command which only reads needs."""
+    return _HASH.sub(r"\1…", text)
+
+
+def prefix_in(id: str) -> str | None:
+    """Return the digits of `id` if it can be the start of a key."""
+    match = _PREFIX.fullmatch(id)
+    return match[1] if match else None
+
+
+def require_one(id: str, names: Collection[str]) -> None:
+    """Raise `InvalidRequest` if `id` has matched several items. `names` are the names that tell them apart."""
+    if len(names) > 1:
+        listed = ", ".join(sorted(names)[:_MAX_LISTED])
+        more = f" and {len(names) - _MAX_LISTED:,} more" if len(names) > _MAX_LISTED else ""
+        raise InvalidRequest(f"{id} is ambiguous. Use one of: {listed}{more}.")
+
+
+def _named_ids(record: MessageIds) -> set[tuple[str, str]]:
+    """A name alone is not enough, because a queue that is created again repeats its sequence numbers."""
+    return {(record.name, id) for id in record.ids if record.name}
+
+
+def _scoped_ids(record: MessageIds) -> set[tuple[str, str]]:
+    return {(record.consumer, id) for id in record.ids if id}

@@ -1,0 +1,232 @@
+"""Finds every record of a message from any one of its identifiers.
+
+The search starts with the records that contain the given id. Their other identifiers then lead to the remaining
+records, so that the broker's id, the identity, the key and the name of a failed message all give the same result.
+"""
+
+import asyncio
+import json
+from collections.abc import Collection, Sequence
+from dataclasses import dataclass, replace
+from datetime import UTC, datetime, timedelta
+from typing import Any
+
+from ..audit import originals
+from ..audit.trail import Action, find_actions
+from ..database.markers import MarkerSearch, Processing, published_id
+from ..environment.insights import NoTelemetry, ask
+from ..environment.services import Services
+from ..errors import Gaps, InvalidRequest, ServiceUnavailable
+from ..failed_messages.dead_letters import DeadLetters
+from ..failed_messages.identification import possible_keys, terms_of
+from ..failed_messages.model import FailedMessage, NotFound, OpenMessage
+from ..failed_messages.parked import ParkedEvents
+from .message_ids import KnownMessages, MessageIds, prefix_in, require_one
+
+LOG_HISTORY = timedelta(days=7)
+_MAX_DEAD_LETTERS = 2_000
+"""The maximum number of messages to search in each dead-letter queue.
+
+Reading this many takes four seconds at the Service Bus rate limit.
+"""
+_MAX_ID = 2_048
+_MAX_PARKED = 10_000
+_MAX_AUDIT_ROWS = 1_000
+_MAX_STEPS = 4
+"""How often a record may lead to further ones, as from a name to its audit entry, and from there to a marker."""
+
+
+@dataclass(frozen=True, slots=True)
+class Records:
+    """What is stored about one message, or about the messages of a partition or a correlation id."""
+
+    processed: Sequence[Processing]
+    dead_letters: Sequence[FailedMessage]
+    parked: Sequence[FailedMessage]
+    actions: Sequence[Action]
+    logged: Sequence[MessageIds]
+    documents: dict[tuple[str, str], str]
+    """See `MarkerSearch.documents`."""
+    has_database: bool
+
+    @property
+    def messages(self) -> list[MessageIds]:
+        stored: list[Processing | FailedMessage | Action]
+        stored = [*self.processed, *self.dead_letters, *self.parked, *self.actions]
+        return [*(each.identifiers for each in stored), *self.logged]
+
+
+async def records_of(services: Services, id: str, source: str | None, gaps: Gaps) -> Records:
+    """Find the records for `id`, and those of the messages that these published. Only for commands that read.
+
+    `id` is any identifier of a message, the start of a key, a partition key value or a correlation id. If it is the id
+    of a CloudEvent, `source` is that event's `source` attribute. Raises `InvalidRequest` for an ambiguous prefix.
+    """
+    search = await _Search.begin(services, id, source, gaps)
+    records = await search.records(id)
+    prefix = prefix_in(id)
+    if records.messages or records.documents or not prefix:
+        return records
+    completions = await search.completions(prefix)
+    require_one(id, completions)
+    return await records_of(services, completions.pop(), source, gaps) if completions else records
+
+
+async def keys_of(services: Services, id: str) -> set[str]:
+    """Return the keys of the messages that have `id` as their broker's id, identity, key or name.
+
+    This is for commands that change something. So a prefix, a partition key value and a correlation id find nothing,
+    and an unreadable service raises `InvalidRequest` or `ServiceUnavailable`, because it could hide a second match.
+    """
+    gaps = Gaps()
+    search = await _Search.begin(services, id, None, gaps)
+    messages = (await search.records(id)).messages
+    if gaps.errors:
+        raise gaps.errors[0]
+    named = KnownMessages(each for each in messages if not each.all.isdisjoint({id, search.name}))
+    return {key for each in messages if each in named for key in each.keys}
+
+
+async def actions_of(services: Services, id: str | None, gaps: Gaps, *, max_rows: int | None = None) -> list[Action]:
+    """Find operators' actions on the message or partition that `id` identifies, or all actions. The oldest is first.
+
+    Other services are read only if no audit entry has `id`. With `max_rows`, only that many recent rows are searched.
+    """
+    actions = await find_actions(services, max_rows=max_rows, gaps=gaps)
+    if not id or not actions:
+        return actions
+    messages = [each.identifiers for each in actions if each.concerns({id})]
+    if not messages:
+        elsewhere = Gaps()
+        messages = (await records_of(services, id, None, elsewhere)).messages
+        for error in elsewhere.errors:
+            gaps.note(f"The message's other ids may be missing: {error}")
+    known = KnownMessages(messages)
+    return [each for each in actions if each.concerns({id}) or each.identifiers in known]
+
+
+async def original_of(services: Services, id: str, gaps: Gaps) -> tuple[Action, dict[str, Any]]:
+    """Return the last action that edited or removed a message or document, and the content that it had before.
+
+    Raises `InvalidRequest` if the audit trail has no such content, or has it under several names.
+    """
+    kept = [each for each in await actions_of(services, id, gaps) if each.originals_key]
+    named = [each for each in kept if each.subject == id]
+    kept = named or [each for each in kept if each.concerns({id})] or kept
+    require_one(id, {each.subject for each in kept})
+    for action in reversed(kept):
+        original = await originals.load(services, action.originals_key or "", action.subject)
+        if original:
+            return action, original
+    raise NotFound(f"The audit trail has no original of {id}.")
+
+
+type _Searchable = tuple[FailedMessage, Collection[str]]
+"""A failed message, with the ids, keys and partition key values that find it."""
+
+
+@dataclass(frozen=True, slots=True)
+class _Search:
+    """Holds the records that no index can find. They are read once, and then searched in memory."""
+
+    services: Services
+    source: str | None
+    gaps: Gaps
+    name: str
+    """The id as the name of a dead letter, which may have been given with the name of a function."""
+    dead_letters: Sequence[_Searchable]
+    parked: Sequence[_Searchable]
+    actions: Sequence[Action]
+    logged: Sequence[MessageIds]
+
+    @classmethod
+    async def begin(cls, services: Services, id: str, source: str | None, gaps: Gaps) -> "_Search":
+        if not 0 < len(id) <= _MAX_ID or any("\ud800" <= each <= "\udfff" for each in id + (source or "")):
+            raise InvalidRequest(f"An id must be valid Unicode, with 1 to {_MAX_ID:,} characters.")
+
+        def terms(message: OpenMessage) -> Collection[str]:
+            return terms_of(services.consumers.get(message.failed.consumer), message)
+
+        async def actions() -> list[Action]:
+            return await find_actions(services, max_rows=_MAX_AUDIT_ROWS, gaps=gaps) if services.has_storage else []
+
+        queues = DeadLetters(services)
+        found = await asyncio.gather(
+            queues.searchable(terms, _MAX_DEAD_LETTERS, gaps),
+            gaps.collect(ParkedEvents(services).searchable(id, terms, _MAX_PARKED, gaps)),
+            gaps.collect(actions()),
+            _logged(services, {id, *possible_keys(services, id, source)}, prefix_in(id)),
+        )
+        return cls(services, source, gaps, queues.canonical(id), *found)
+
+    async def records(self, id: str) -> Records:
+        database = Gaps()
+        markers = MarkerSearch(self.services, self.gaps)
+        processed = list(await database.collect(markers.find(id, self.source)))
+        keys = possible_keys(self.services, id, self.source)
+        logged = [each for each in self.logged if id in each.all or each.keys & keys]
+        records = Records(processed, (), (), (), logged, markers.documents, has_database=True)
+        records = self._extended(id, records)
+        if not records.messages and not records.documents:
+            named = [each for each, _ in self.dead_letters if each.name == self.name]
+            records = replace(records, dead_letters=named, parked=[each for each, _ in self.parked if each.name == id])
+        followed = set[MessageIds]()
+        for _ in range(_MAX_STEPS):
+            new = [each for each in dict.fromkeys(_leads(records)) if each not in followed]
+            if not new:
+                break
+            followed.update(new)
+            if not database.errors:
+                processed += await database.collect(markers.find_messages(new, processed))
+            records = self._extended(id, replace(records, processed=processed))
+        self.gaps.errors[:0] = [each for each in database.errors if str(each) not in map(str, self.gaps.errors)]
+        return replace(records, has_database=not database.errors)
+
+    async def completions(self, prefix: str) -> set[str]:
+        failed = (each.identifiers for each, _ in (*self.dead_letters, *self.parked))
+        messages = (*failed, *(each.identifiers for each in self.actions), *self.logged)
+        keys = await self.gaps.collect(MarkerSearch(self.services, self.gaps).keys_beginning(prefix))
+        return {*keys, *(whole for each in messages for whole in each.completions(prefix))}
+
+    def _extended(self, id: str, records: Records) -> Records:
+        """Add the records that mention `id`, and those that are about the same messages as `records`."""
+        known = KnownMessages(_leads(records))
+        terms = {id, *(each.marker.message_id for each in records.processed)}
+        terms |= {published_id(out) for each in records.processed for out in each.published}
+
+        def matching(messages: Sequence[_Searchable]) -> list[FailedMessage]:
+            return [each for each, own in messages if not terms.isdisjoint(own) or each.identifiers in known]
+
+        return replace(
+            records,
+            dead_letters=matching(self.dead_letters),
+            parked=matching(self.parked),
+            actions=[each for each in self.actions if each.concerns(terms) or each.identifiers in known],
+        )
+
+
+def _leads(records: Records) -> list[MessageIds]:
+    """Return the identifiers to follow. One event of a failed batch does not lead to the batch's other events."""
+    processed = {each.marker.key for each in records.processed}
+    edited = {each.identifiers for each in records.actions if each.parameters}
+    return [
+        each if each in edited else replace(each, keys=each.keys & processed or each.keys) for each in records.messages
+    ]
+
+
+async def _logged(services: Services, ids: Collection[str], prefix: str | None) -> list[MessageIds]:
+    """A log record is the only link from the broker's id to the key of a message that was never rejected."""
+    since = datetime.now(UTC) - LOG_HISTORY
+    given = (
+        f"let since = datetime({since:%Y-%m-%dT%H:%M:%SZ});\n"
+        f"let ids = dynamic({json.dumps(sorted(ids))});\n"
+        f"let prefix = '{prefix or ''}';\n"
+    )
+    try:
+        rows = await ask(services, "message-ids", given)
+    except (NoTelemetry, InvalidRequest, ServiceUnavailable):
+        return []  # The history's own queries report this.
+    return [
+        MessageIds(row["consumer"], ids=frozenset({row["messageId"]}), keys=frozenset({row["key"]} - {""}))
+        for row in rows
+    ]

@@ -1,0 +1,153 @@
+"""Compares the consumers' keys with those recorded in topology.json, and says how to keep the recorded ones."""
+
+import json
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass
+
+from ...app.checks.shared_sources import OWN_OPTIONS
+from ...app.declarations import SETTING_REFERENCE, Declarations, default_name
+from ...idempotency.routing import is_ignored
+from ..errors import InvalidRequest
+from .key_records import FOR_TYPE, IGNORED_TYPES, TYPES, TYPES_FROM, KeyRecord, key_records
+
+KEYS = "keys"
+"""The records are inside `deployment`, which the app ignores, so an earlier release can still load the file."""
+_PROCESSED_AGAIN = "A copy of an earlier message can be processed again."
+_REJECTED = "A copy of an earlier message can be rejected as a mismatch."
+_VERSIONS = "An old version can overwrite a newer one."
+_RISKS = {
+    "name": f"{_PROCESSED_AGAIN} Versions, sessions and unfinished external calls start afresh.",
+    "effects": "An external call can be repeated for a message that has not committed yet.",
+    "fingerprint": _REJECTED,
+    "meaning": _REJECTED,
+    "versions": _VERSIONS,
+    "versions entity": _VERSIONS,
+}
+
+
+@dataclass(frozen=True, slots=True)
+class KeyChange:
+    consumer: str
+    part: str
+    """What has changed: `name`, `source`, `trigger`, `container` or the name of an option."""
+    recorded: str | None
+    current: str | None
+    remedy: str
+    """How to keep the recorded keys."""
+
+    def lines(self) -> list[str]:
+        return [
+            f"  {self.consumer}: {self.part}",
+            f"    recorded: {self.recorded or 'not set'}",
+            f"    now:      {self.current or 'not set'}",
+            f"    {_RISKS.get(self.part.partition(FOR_TYPE)[0], _PROCESSED_AGAIN)}",
+            f"    To keep the keys, {self.remedy}.",
+        ]
+
+
+@dataclass(frozen=True, slots=True)
+class KeyComparison:
+    recorded: Mapping[str, KeyRecord]
+    current: Mapping[str, KeyRecord]
+    changes: list[KeyChange]
+
+    def lines(self, program: str) -> list[str]:
+        """Describe the changes for a terminal. The list is empty if there are none."""
+        if not self.changes:
+            return []
+        return [
+            "The code has changed how messages are recognised, compared with topology.json:",
+            *(line for change in self.changes for line in change.lines()),
+            "If every message keeps its values, or no earlier message can arrive again, accept the change:",
+            f"  {program} topology --accept-keys",
+        ]
+
+
+def compare_keys(declarations: Declarations, deployment: Mapping[str, object]) -> KeyComparison:
+    """Raises `InvalidRequest` if the records in topology.json have been damaged."""
+    recorded, current = deployment.get(KEYS, {}), key_records(declarations)
+    if not isinstance(recorded, dict) or not all(map(_is_record, recorded.values())):
+        raise InvalidRequest(f"deployment.{KEYS} in topology.json is damaged. Restore it, or delete it.")
+    changes: list[KeyChange] = []
+    removed = {name: record for name, record in recorded.items() if name not in current}
+    for name, record in current.items():
+        old_name = name if name in recorded else _likely_predecessor(record, removed)
+        if old_name is not None:
+            removed.pop(old_name, None)
+            changes += _changes(declarations, name, old_name, recorded[old_name], record)
+    return KeyComparison(recorded, current, changes)
+
+
+def _is_record(value: object) -> bool:
+    if not isinstance(value, dict) or not all(isinstance(each, str) for each in value.values()):
+        return False
+    try:
+        lists = [_listed(value, part) for part in (TYPES, IGNORED_TYPES)]
+    except ValueError:
+        return False
+    return all(isinstance(types, list) and all(isinstance(each, str) for each in types) for types in lists)
+
+
+def _listed(record: KeyRecord, part: str) -> list[str]:
+    types: list[str] = json.loads(record.get(part, "[]"))
+    return types
+
+
+def _likely_predecessor(record: KeyRecord, removed: Mapping[str, KeyRecord]) -> str | None:
+    """A new consumer is taken for a renamed one if a consumer with its container or source has disappeared."""
+    shared = {name: dict(each.items() & record.items()) for name, each in removed.items()}
+    related = [name for name, parts in shared.items() if parts.keys() & {"container", "source"}]
+    return max(related, key=lambda name: ("source" in shared[name], len(shared[name])), default=None)
+
+
+def _pairs(old: KeyRecord, new: KeyRecord, subjects: Sequence[str]) -> Iterator[tuple[str, str | None, str | None]]:
+    """Yield each part with its recorded and current value. A type that is known to be new has nothing to compare."""
+    by_type = {each.partition(FOR_TYPE)[0] for each in (*old, *new) if FOR_TYPE in each}
+    recorded = list(dict.fromkeys(each.partition(FOR_TYPE)[2] for each in old if FOR_TYPE in each))
+    kept = [each for each in recorded if each in subjects or not subjects] if recorded else subjects
+    are_all_new = False
+    if old.get(TYPES_FROM) == new.get(TYPES_FROM):  # Otherwise an earlier message may now have another type.
+        kept = [each for each in kept if _was_taken(each, old)]
+        are_all_new = bool(subjects) and not any(_was_taken(each, old) for each in subjects)
+    for part in dict.fromkeys(each.partition(FOR_TYPE)[0] for each in (*old, *new)):
+        if part in (TYPES, IGNORED_TYPES, TYPES_FROM) or (are_all_new and part.split()[0] in OWN_OPTIONS):
+            continue
+        for name in [f"{part}{FOR_TYPE}{each}" for each in kept] if part in by_type else [part]:
+            yield name, old.get(name, old.get(part)) or None, new.get(name, new.get(part)) or None
+
+
+def _was_taken(kind: str, record: KeyRecord) -> bool:
+    return kind in _listed(record, TYPES) if TYPES in record else not is_ignored(kind, _listed(record, IGNORED_TYPES))
+
+
+def _changes(
+    declarations: Declarations, name: str, old_name: str, old: KeyRecord, new: KeyRecord
+) -> Iterator[KeyChange]:
+    consumer = declarations.consumers.get(name)
+    function, old_source = consumer.function_name if consumer else name, old.get("source")
+    is_moved = old_source is not None and new.get("source", old_source) != old_source
+    # Unless `name=` is set, `renamed_from=` restores the name too.
+    is_derived = consumer and is_moved and "name" not in consumer.options
+    restored = default_name(old_source or "", consumer.group) if consumer and is_derived else name
+    if restored != old_name:
+        yield KeyChange(function, "name", old_name, name, f"pass name={old_name!r} to the decorator")
+    for part, before, after in _pairs(old, new, consumer.subjects if consumer else ()):
+        if before == after or (is_moved and all("route parameter" in (each or "") for each in (before, after))):
+            continue
+        if part == "fingerprint" and not consumer and None in (before, after):  # `once` then compares no content.
+            continue
+        if part == "effects" and (before is None or {*before.split(", ")} < {*(after or "").split(", ")}):
+            continue
+        if part == "source" and is_moved:
+            remedy = f"pass renamed_from={before!r} to the decorator"
+        elif part == "trigger":
+            remedy = "restore the decorator"
+        elif part == "container" and SETTING_REFERENCE.search(after or ""):
+            remedy = "make sure that the setting names the same container in every environment, then accept the change"
+        elif part == "container":
+            remedy = "restore the container, or copy its documents and markers with their ttl"
+        elif before and after and before.startswith("field ") and after.startswith("field "):
+            remedy = "restore that field. If the handler needs another type, convert the value in the handler"
+        else:
+            remedy = f"restore {part.split()[0]}= and the code that it calls"
+        yield KeyChange(function, part, before, after, remedy)

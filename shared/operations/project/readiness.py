@@ -1,0 +1,84 @@
+"""The checks before a deployment that go beyond topology.json: app settings, the library, pins and templates."""
+
+import re
+from collections.abc import Iterable, Iterator, Mapping
+from pathlib import Path
+
+from ...app import Declarations, SettingsError, declarations_of
+from ...app.configuration.names import binding_settings, name_settings, resolve
+from ...app.wiring.clients import CONNECTIONS, AzureClients
+from ...host_rules.host_json import read_host_settings
+from ...idempotency import TransientFailure
+from .refresh import template_warnings
+from .scaffold import listed_extras, needed_extra
+from .templates import has_templates
+from .versions import library_problem, pin_warnings
+
+_REFERENCE = "@Microsoft."
+"""Begins a Key Vault or App Configuration reference, which only Azure can resolve."""
+_ENDS_BEFORE_4 = re.compile(r"(?:^|[\[,]) *(?:[0-3](?:\.[^,]*)?[\])]?|4(?:\.0)* *\))$")
+"""Matches a NuGet version range that has only versions below 4, such as `[3.*, 4.0.0)`. The host takes the newest."""
+
+
+def deployment_errors(app: object, folder: Path, settings: Mapping[str, str] | None) -> Iterator[str]:
+    """Yield each reason not to deploy. `settings` are those of the function app, or None if they are not known."""
+    if problem := library_problem(folder):
+        yield problem
+    declarations = declarations_of(app)
+    if listed_extras(folder) == {"once"} and needed_extra(declarations) != "once":
+        yield "The app declares a consumer or a Cosmos DB container. In requirements.txt, replace [once] with [app]."
+    if settings is None:
+        return
+    yield from _connection_errors(declarations, settings)
+    declared = declarations.settings
+    for name in _required(app):
+        try:
+            if name not in declared:
+                resolve(f"%{name}%", settings)
+            elif not settings.get(name, "").startswith(_REFERENCE):
+                declared[name].read(settings)
+        except SettingsError as error:
+            remedy = "Set its azd variable and run `azd provision`" if has_templates(folder) else "Set it in Azure"
+            yield f"{error} {remedy} before you deploy."
+
+
+def deployment_warnings(app: object, folder: Path, settings: Mapping[str, str] | None, refresh: str) -> Iterator[str]:
+    if settings is None and (required := _required(app)):
+        yield (
+            f"These app settings must exist in Azure, and were not checked: {', '.join(required)}. "
+            "To check them, pass the function app's settings with --settings FILE."
+        )
+    if settings is not None and (absent := _absent_connections(declarations_of(app), settings)):
+        yield f"These connections must exist in Azure, and are not in the settings file: {', '.join(absent)}."
+    bundle = (read_host_settings(settings or {}, folder) or {}).get("extensionbundle:version", "")
+    if declarations_of(app).consumers and _ENDS_BEFORE_4.search(bundle):
+        yield f"Consumers need version 4 of the extension bundle. In host.json, replace {bundle} with [4.*, 5.0.0)."
+    yield from pin_warnings(folder, refresh, has_hooks=has_templates(folder))
+    yield from template_warnings(folder, refresh)
+
+
+def _connection_errors(declarations: Declarations, settings: Mapping[str, str]) -> Iterator[str]:
+    clients = AzureClients(declarations, settings, check_all=False)
+    references = [name for name, value in settings.items() if value.startswith(_REFERENCE)]
+    readable = _connections_in(settings) - _connections_in(references)
+    for kind in CONNECTIONS:
+        if kind.service in declarations.services and declarations.connections[kind.service].casefold() in readable:
+            try:
+                clients.settings(kind)
+            except TransientFailure as error:
+                yield f"{error} Correct this in Azure before you deploy."
+
+
+def _absent_connections(declarations: Declarations, settings: Mapping[str, str]) -> list[str]:
+    """A file may hold only some of the deployed settings, so these are no errors."""
+    needed = [declarations.connections[kind.service] for kind in CONNECTIONS if kind.service in declarations.services]
+    return [name for name in needed if name.casefold() not in _connections_in(settings)]
+
+
+def _connections_in(setting_names: Iterable[str]) -> set[str]:
+    return {name.casefold().partition("__")[0] for name in setting_names}
+
+
+def _required(app: object) -> list[str]:
+    declarations = declarations_of(app)
+    return list(dict.fromkeys([*declarations.settings, *name_settings(declarations), *binding_settings(app)]))

@@ -1,0 +1,209 @@
+"""Creates a function app project for the `init` command, or adds the missing files to an existing project."""
+
+import json
+import re
+import sys
+from collections.abc import Iterator, Mapping
+from importlib import metadata
+from pathlib import Path
+from string import Template
+from urllib.parse import urlsplit
+from urllib.request import url2pathname
+
+from ...app import Declarations, Service
+from ..errors import InvalidRequest
+from ..text import shell_words
+from .templates import has_templates
+
+APP_FILE = "function_app.py"
+DISTRIBUTION = "idempotent-consumers"
+_STARTER = Path(__file__).with_name("starter")
+PACKAGE = Path(__file__).resolve().parents[2]
+_DEPLOYMENT = PACKAGE if (PACKAGE / "infra").is_dir() else PACKAGE.parent
+"""The folder that contains infra/, azure.yaml and host.json.
+
+This is the package's folder if it was installed from a wheel, and the repository root in a git checkout.
+"""
+_EXAMPLE = (APP_FILE, "test_function_app.py", "order.json", "README.md", "pytest.ini")
+_PYTEST_CONFIGURATION = ("pyproject.toml", "setup.cfg", "tox.ini")
+"""Files that may hold a project's pytest settings. If one exists, no pytest.ini is created: it would override them."""
+_PRIVATE_FOLDERS = (".azure", ".idempotent-consumers")
+_VENDOR = "vendor"
+"""The folder for a copy of this package's wheel. The usual Python .gitignore would leave out one named wheels."""
+_LONGEST_NAME = 63
+"""The maximum length of an azd project name."""
+
+
+def project_name(folder: Path) -> str:
+    """The folder's name in a form that both azd and Cosmos DB accept."""
+    name = "-".join(re.findall(r"[a-z0-9]+", folder.resolve().name.lower()))[:_LONGEST_NAME].rstrip("-")
+    return name if len(name) > 1 else "app"
+
+
+def package_source(given: str | None = None) -> str:
+    """The URL from which pip can install this package: `given`, or where it was installed from."""
+    if given:
+        if re.fullmatch(r"[a-z+]+://\S+", given):
+            return given
+        if not Path(given).exists():
+            raise InvalidRequest(f"--source {given} is neither a URL nor an existing wheel or folder.")
+        return Path(given).resolve().as_uri()
+    if _DEPLOYMENT != PACKAGE:
+        return _DEPLOYMENT.as_uri()
+    return source_from(metadata.distribution(DISTRIBUTION).read_text("direct_url.json"))
+
+
+def source_from(direct_url: str | None) -> str:
+    """Convert pip's direct_url.json (PEP 610) to an installable URL. A git URL is pinned to the installed commit."""
+    # Do not fall back to the package name, because pip could then install an unrelated package from PyPI.
+    if not direct_url:
+        raise InvalidRequest(f"pip did not record where {DISTRIBUTION} came from. Pass --source WHEEL or a git+ URL.")
+    record = json.loads(direct_url)
+    url: str = record["url"]
+    if vcs := record.get("vcs_info"):
+        url = f"{vcs['vcs']}+{url}@{vcs['commit_id']}"
+    return f"{url}#subdirectory={record['subdirectory']}" if record.get("subdirectory") else url
+
+
+def needs_infra(folder: Path) -> bool:
+    """Return whether to add the templates by default. An existing app is already deployed in some other way."""
+    return has_templates(folder) or not any((folder / name).exists() for name in (APP_FILE, "host.json"))
+
+
+def needed_extra(declarations: Declarations) -> str:
+    """Return the extra of this package that an app must deploy."""
+    return "app" if declarations.consumers or Service.COSMOS in declarations.services else "once"
+
+
+def listed_extras(folder: Path) -> set[str]:
+    """Return the extras of this package that requirements.txt names."""
+    lists = re.findall(
+        r"(?im)^[^#\n]*idempotent[-_.]consumers[^#\[\n]*\[(.*?)\]", read_text(folder / "requirements.txt")
+    )
+    return set(re.findall(r"\w+", " ".join(lists)))
+
+
+def project_files(folder: Path, source: str, *, infra: bool = True, extra: str = "app") -> dict[str, str]:
+    """Return the text of each project file except topology.json, keyed by relative path.
+
+    An existing app gets no example. Without `infra`, it gets no file that could change how it runs or is packaged.
+    """
+    name = project_name(folder)
+    values = {"app": _requirement(extra, source, infra=infra), "cli": _requirement("cli", source, infra=infra)}
+    values |= {"name": name, "deploy": _starter("deploy-azd.md" if infra else "deploy-func.md").rstrip()}
+    names = ["requirements.txt", "requirements-dev.txt", ".gitignore", ".funcignore", *_EXAMPLE]
+    files = {each: Template(_starter(each)).substitute(values) for each in names}
+    if any((folder / each).exists() for each in _PYTEST_CONFIGURATION):
+        del files["pytest.ini"]
+    host = {"host.json": (_DEPLOYMENT / "host.json").read_text("utf-8")}
+    if (own_app := read_text(folder / APP_FILE)) != files[APP_FILE] and (own_app or not needs_infra(folder)):
+        if not infra:
+            needed = {"requirements.txt": files["requirements.txt"]}
+            return needed if (folder / "host.json").exists() else needed | host
+        files = {each: text for each, text in files.items() if each not in _EXAMPLE}
+    files[".python-version"] = f"{sys.version_info.major}.{sys.version_info.minor}\n"
+    files |= host
+    return files | azd_files(name) if infra else files
+
+
+def _starter(name: str) -> str:
+    return (_STARTER / f"{name.removeprefix('.')}.template").read_text("utf-8")
+
+
+def azd_files(name: str) -> dict[str, str]:
+    files = {}
+    for path in (_DEPLOYMENT / "azure.yaml", *sorted((_DEPLOYMENT / "infra").rglob("*"))):
+        if not path.is_dir() and path.parent.name != "__pycache__" and not path.name.startswith("."):
+            files[path.relative_to(_DEPLOYMENT).as_posix()] = path.read_text("utf-8")
+    files["azure.yaml"] = re.sub(r"(?m)^name: .*", f'name: "{name}"', files["azure.yaml"])
+    return files
+
+
+def _requirement(extra: str, source: str, *, infra: bool) -> str:
+    if not infra and (wheel := _local_wheel(source)):
+        return f"./{_VENDOR}/{wheel.name}[{extra}]"
+    return f"{DISTRIBUTION}[{extra}] @ {source}"
+
+
+def vendored_files(source: str) -> dict[str, bytes]:
+    """Return a copy of a local wheel. Without the hooks in infra/, Azure installs the requirements from the project."""
+    wheel = _local_wheel(source)
+    return {f"{_VENDOR}/{wheel.name}": wheel.read_bytes()} if wheel else {}
+
+
+def _local_wheel(source: str) -> Path | None:
+    path = local_path(source)
+    return path if path and path.suffix == ".whl" and path.is_file() else None
+
+
+def local_path(source: str) -> Path | None:
+    url = urlsplit(source)
+    return Path(url2pathname(url.path)) if url.scheme.endswith("file") else None
+
+
+def unreachable_source(source: str, program: str) -> str | None:
+    """Return what to do if a build in Azure could not install this package from `source` or from a vendored wheel."""
+    if not (path := local_path(source)) or _local_wheel(source):
+        return None
+    build = shell_words(["pip", "wheel", "--no-deps", "--wheel-dir", _VENDOR, source])
+    remedy = "" if path.suffix == ".whl" else f" `{build}` builds a wheel."
+    return (
+        f"A build in Azure cannot reach {source}.{remedy} Run `{program} init --source WHEEL`, or pass a URL, "
+        "and use the requirement that it prints."
+    )
+
+
+def write_missing(folder: Path, files: Mapping[str, str | bytes]) -> list[str]:
+    """Write the files that do not exist, and return their names."""
+    for parent in {parent for name in files for parent in (folder / name).parents}:
+        if parent.exists() and not parent.is_dir():
+            raise InvalidRequest(f"{parent} is a file, but the project needs a folder there. Nothing was written.")
+    created = []
+    for name, content in files.items():
+        path = folder / name
+        path.parent.mkdir(parents=True, exist_ok=True)
+        try:
+            path.touch(0o777 if path.suffix == ".sh" else 0o666, exist_ok=False)
+        except FileExistsError:
+            continue
+        try:
+            path.write_bytes(content.encode() if isinstance(content, str) else content)
+        except BaseException:
+            path.unlink()  # otherwise the next run would keep the truncated file
+            raise
+        created.append(name)
+    return created
+
+
+def manual_steps(folder: Path, files: Mapping[str, str], *, refresh: bool = False) -> Iterator[str]:
+    """Yield the edits that the user must make by hand, because existing files are never overwritten.
+
+    None of them is for host.json, whose settings apply to the app's other functions too.
+    """
+    own = {name: found for name, text in files.items() if (found := read_text(folder / name)) != text}
+    for name in sorted(own.keys() & {"requirements.txt", "requirements-dev.txt"}):
+        line = files[name].splitlines()[-1]
+        listed = [each for each in own[name].splitlines() if DISTRIBUTION in each.lower().replace("_", "-")]
+        if not (listed := [each for each in listed if not each.lstrip().startswith("#")]):
+            yield f"Add to {name}: {line}"
+        elif line not in listed and (refresh or (line.startswith(f"./{_VENDOR}/") and "file:" in "".join(listed))):
+            yield f"In {name}, replace the line for {DISTRIBUTION} with: {line}"
+    uses_azd = "azure.yaml" in files
+    for name in (".funcignore", ".gitignore") if uses_azd else (".funcignore",):
+        ignored = {line.strip("/*") for line in read_text(folder / name).split()}
+        missing = [each for each in _PRIVATE_FOLDERS if each not in ignored and (uses_azd or each != ".azure")]
+        if not (folder / name).exists():
+            environments = sorted(each.parent.name for each in folder.glob("*/pyvenv.cfg")) or [".venv"]
+            yield f"Create {name} with these lines: {', '.join([*missing, 'local.settings.json', *environments])}"
+        elif missing:
+            yield f"Add to {name}: {', '.join(missing)}"
+        if uses_azd and name == ".funcignore" and ".python_packages" in ignored:
+            yield "Remove .python_packages from .funcignore: the package hook installs the dependencies there."
+    if "azure.yaml" in own and "infra/hooks/" not in own["azure.yaml"]:
+        yield f"azure.yaml does not run infra/hooks. Compare it with {_DEPLOYMENT / 'azure.yaml'}."
+
+
+def read_text(path: Path) -> str:
+    """Read a text file, or return "" if it is missing. Accepts UTF-16, which `>` writes in Windows PowerShell."""
+    content = path.read_bytes() if path.is_file() else b""
+    return re.sub(r"\r\n?", "\n", content.decode(json.detect_encoding(content), "replace"))

@@ -1,0 +1,211 @@
+"""Updates topology.json with the resources that an app's code declares, and keeps the values that the user wrote."""
+
+import json
+import re
+import shutil
+from collections.abc import Iterator
+from dataclasses import dataclass, field, replace
+from pathlib import Path
+from typing import Any
+
+from ...app import Connections, DeclarationError, declarations_of
+from ...app.configuration.names import binding_settings, name_settings
+from ...app.declarations import Declarations
+from ...app.infrastructure.checks import deployment_problems
+from ...app.infrastructure.old_topology import OLD_FILE, old_file_conflict
+from ...app.infrastructure.topology import Topology
+from ...app.wiring.discovery import connect_once
+from ..errors import InvalidRequest
+from .deployment import add_settings, deployment_section
+from .key_changes import KEYS, KeyComparison, compare_keys
+from .sample_deployment import SAMPLE_ENTRIES
+from .templates import has_templates, template_problems, templates_set
+
+FILE_NAME = "topology.json"
+_NEW_MAX_DELIVERIES = 100
+"""Each release of a failing message uses a delivery, and the last ten deliveries are kept for outages.
+
+Messages of a session are never released, but a host whose worker is down abandons them without running them. Once
+their deliveries are used up, the session continues without them.
+"""
+
+
+@dataclass(frozen=True, slots=True)
+class TopologyUpdate:
+    """The new content of topology.json, and how it differs from the current one."""
+
+    path: Path
+    text: str
+    """It is empty if the app needs no file."""
+    changes: list[str]
+    """A description of each change that matters to Azure."""
+    undeclared: list[str]
+    """Entities in the file that the app does not declare. They are kept because other code may use them."""
+    keys: KeyComparison = field(default_factory=lambda: KeyComparison({}, {}, []))
+    key_updates: list[str] = field(default_factory=list)
+    """A description of each change to the key records. None of them needs provisioning."""
+    binding_updates: list[str] = field(default_factory=list)
+    """A description of each app setting that is added because a schedule or a plain function's binding refers to it."""
+    lacks_defaults: bool = False
+    """Whether the file lacks entries that are empty or that the app does not use. `changes` leaves them out."""
+
+    def write(self) -> None:
+        """Replace the file atomically, so that an interruption loses none of the user's values."""
+        path = self.path.resolve()
+        draft = path.with_name(f".{path.name}.new")
+        try:
+            draft.write_bytes(self.text.encode())
+            if path.exists():
+                shutil.copymode(path, draft)
+            draft.replace(path)
+        finally:
+            draft.unlink(missing_ok=True)
+
+
+def plan_update(app: object, folder: Path, *, accept_keys: bool = False) -> TopologyUpdate:
+    """Compute the update that topology.json in `folder` needs, without writing it.
+
+    If the consumers' keys differ from the recorded ones, the records stay as they are, unless `accept_keys` is set.
+    Raises `InvalidRequest` if the file is invalid or conflicts with the app.
+    """
+    path = folder / FILE_NAME
+    declarations = _declarations_with_file(app, path)
+    if problems := deployment_problems(declarations) + template_problems(declarations.topology, folder):
+        raise InvalidRequest(f"topology.json cannot be deployed. {' '.join(problems)}")
+    if not (path.exists() or has_templates(folder) or declarations.once or any(_entities(declarations.topology))):
+        return TopologyUpdate(path, "", [], [])
+    before = path.read_bytes() if path.exists() else b"{}"
+    encoding = json.detect_encoding(before)
+    content = json.loads(before)
+    written = kept = content.get("deployment", {})
+    if declarations.topology_file == OLD_FILE:
+        # This app still reads shared/topology.json, the location in version 0.1. The TTLs of its deduplication markers
+        # are computed from the broker settings in that file. Copy them, so that Bicep deploys the same values.
+        previous, content = content, json.loads(OLD_FILE.read_bytes())
+        _complete_content(content, declarations.topology)
+        sections = sorted((previous.keys() | content.keys()) - {"deployment"})
+        changes = [f"copy {key} from shared/{FILE_NAME}" for key in sections if previous.get(key) != content.get(key)]
+        kept = {key: value for key, value in written.items() if key != "version" and SAMPLE_ENTRIES.get(key) != value}
+    else:
+        # Without the templates, nothing gives an entity more deliveries than Azure's default.
+        wanted = _with_more_deliveries(declarations) if has_templates(folder) else declarations.topology
+        changes = _complete_content(content, wanted)
+    content["deployment"] = deployment_section(declarations, kept)
+    changes += _deployment_changes(written, content["deployment"])
+    defaults = set(changes) & set(_default_changes(declarations, written, content["deployment"]))
+    changes = [each for each in changes if each not in defaults]
+    referenced = [*name_settings(declarations), *binding_settings(app)]
+    bound = [name for name in referenced if has_templates(folder) and not templates_set(folder, name)]
+    binding_updates = [f"add deployment.appSettings.{name}" for name in add_settings(content["deployment"], bound)]
+    keys, key_updates = compare_keys(declarations, written), []
+    if keys.current != keys.recorded and (accept_keys or not keys.changes):
+        content["deployment"][KEYS] = keys.current
+        key_updates = [
+            f"record the keys of {name}" for name, new in keys.current.items() if keys.recorded.get(name) != new
+        ]
+        key_updates += [f"forget the keys of {name}" for name in keys.recorded if name not in keys.current]
+    if not encoding.startswith("utf-8"):
+        changes.append("convert to UTF-8, which Bicep reads")
+    declared = set(_entities(replace(declarations, configured=None).topology))
+    undeclared = [entity for entity in _entities(declarations.topology) if entity not in declared]
+    text = _formatted_like(before.decode(encoding), content)
+    return TopologyUpdate(path, text, changes, undeclared, keys, key_updates, binding_updates, bool(defaults))
+
+
+def _with_more_deliveries(declarations: Declarations) -> Topology:
+    """Return the app's topology, with more deliveries for the queues and subscriptions that the file lacks."""
+    listed = set(_entities(declarations.configured or Topology()))
+    content = declarations.topology.to_json()
+    entries = {f"queues.{name}": queue for name, queue in content["queues"].items()}
+    for name, topic in content["topics"].items():
+        entries |= {f"topics.{name}.subscriptions.{key}": each for key, each in topic["subscriptions"].items()}
+    for path, entry in entries.items():
+        if path not in listed:
+            entry["maxDeliveryCount"] = _NEW_MAX_DELIVERIES
+    return Topology.from_json(content)
+
+
+def _complete_content(content: dict[str, Any], topology: Topology) -> list[str]:
+    """Add the entities and settings that `content` lacks, and list the changes."""
+    wanted = topology.to_json()
+    wanted.pop("deployment", None)
+    changes = list(_add_missing(content, wanted))
+    for name, hub in topology.event_hubs.items():
+        if content["eventHubs"][name]["messageRetention"] != (days := f"P{hub.message_retention.days}D"):
+            content["eventHubs"][name]["messageRetention"] = days  # The Bicep templates accept P2D, but not PT48H.
+            changes.append(f"write eventHubs.{name}.messageRetention as {days}")
+    return changes
+
+
+def _declarations_with_file(app: object, path: Path) -> Declarations:
+    try:
+        connect_once(app)
+        declarations = declarations_of(app)
+        used, configured = declarations.topology_file, Topology.read(path) if path.exists() else None
+        if conflict := old_file_conflict(declarations):
+            raise InvalidRequest(conflict)
+        if used == OLD_FILE:
+            configured = declarations.configured
+        elif declarations.configured and (used is None or used.resolve() != path.resolve()):
+            raise InvalidRequest(
+                f"The app takes its topology from {used or 'code'}, but the templates read {path}. "
+                "Move the settings there and remove topology=."
+            )
+        declarations = replace(declarations, configured=configured)
+        _ = declarations.topology  # This raises an error if the file and the code contradict each other.
+    except (DeclarationError, ValueError) as error:
+        raise InvalidRequest(" ".join(str(error).split())) from error
+    return declarations
+
+
+def _deployment_changes(written: dict[str, Any], wanted: dict[str, Any]) -> Iterator[str]:
+    for key, value in wanted.items():
+        if key == "appSettings" and (new := [name for name in value if name not in written.get(key, ())]):
+            yield from (f"add deployment.appSettings.{name}" for name in new)
+        elif written.get(key) != value:
+            yield f"update deployment.{key}"
+
+
+def _default_changes(declarations: Declarations, written: dict[str, Any], wanted: dict[str, Any]) -> Iterator[str]:
+    """Yield the changes that would only complete the file's format."""
+    if not declarations.relay_functions:
+        yield "add leaseContainer"
+    for key in wanted.keys() - written.keys():
+        if not wanted[key] or key == "version" or (key == "connections" and declarations.connections == Connections()):
+            yield f"update deployment.{key}"
+
+
+def _add_missing(content: dict[str, Any], wanted: dict[str, Any], prefix: str = "") -> Iterator[str]:
+    """Add the values of `wanted` that `content` lacks, and yield a description of each addition.
+
+    Default values are written too. The TTLs of deduplication markers are computed from the broker settings, so Bicep
+    must deploy exactly the values that the app assumes.
+    """
+    for key, value in wanted.items():
+        if value is False or value == {}:
+            continue
+        if isinstance(value, dict) and (key in content or not prefix):
+            yield from _add_missing(content.setdefault(key, {}), value, f"{prefix}{key}.")
+        elif key not in content:
+            content[key] = value
+            yield f"add {prefix}{key}"
+        elif isinstance(value, list):
+            missing = [item for item in value if item not in content[key]]
+            content[key] += missing
+            yield from (f"add {item} to {prefix}{key}" for item in missing)
+
+
+def _entities(topology: Topology) -> Iterator[str]:
+    yield from (f"queues.{name}" for name in topology.queues)
+    yield from (f"eventHubs.{name}" for name in topology.event_hubs)
+    yield from (f"containers.{name}" for name in topology.containers)
+    yield from (f"tables.{name}" for name in topology.tables)
+    for name, topic in topology.topics.items():
+        yield f"topics.{name}"
+        yield from (f"topics.{name}.subscriptions.{each}" for each in topic.subscriptions)
+
+
+def _formatted_like(before: str, content: object) -> str:
+    indent = re.search(r'(?m)^[ \t]+(?=")', before)
+    text = json.dumps(content, indent=indent[0] if indent else 2, ensure_ascii=False) + "\n"
+    return text.replace("\n", "\r\n") if "\r\n" in before else text

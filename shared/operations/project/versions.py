@@ -1,0 +1,131 @@
+"""Compares the versions that a project would deploy with the installed ones, which its tests use."""
+
+import json
+import re
+import zipfile
+from collections.abc import Iterator
+from importlib import metadata
+from pathlib import Path
+
+from ..text import shell_words
+from .scaffold import DISTRIBUTION, PACKAGE, local_path, read_text, source_from
+
+CONSTRAINTS = "constraints.txt"
+USE_CONSTRAINTS = f"-c {CONSTRAINTS}"
+_HEADER = "# The versions that were tested. `idempotent-consumers init --refresh` updates them from your environment.\n"
+_NAME = re.compile(r"(?m)^([A-Za-z0-9][\w.-]*)(?=[\s\[<>=!~;]|$)(?!.*@)")
+_PIN = re.compile(r"(?m)^([A-Za-z0-9][\w.-]*)==([\w.!+]+)(?=[ \t]*(?:#|$))")
+_REQUIREMENT = re.compile(
+    r"(?im)^[ \t]*(?:idempotent[-_.]consumers\s*(?:\[.*?\])?\s*@\s*(\S+)|([^#\n]*idempotent_consumers-\S+\.whl))"
+)
+_PROVIDED = re.compile(r"(?im)^[ \t]*(?:-r|--requirement|-e|[^#\n]*idempotent[-_.]consumers|[./])")
+
+
+def installed_versions() -> dict[str, str]:
+    """Return the packages that were installed from an index. A requirement with a URL cannot be constrained."""
+    found = {
+        _normalized(each.name): None if each.read_text("direct_url.json") else each.version
+        for each in reversed(list(metadata.distributions()))  # The first on sys.path is the one that is imported.
+        if each.metadata.get("Name")
+    }
+    return {name: version for name, version in sorted(found.items()) if version and name not in (DISTRIBUTION, "pip")}
+
+
+def constraints(current: str = "") -> str:
+    """Return constraints.txt with the installed versions. Comments, ranges and pins with a marker stay as they are."""
+    installed, listed = installed_versions(), set(map(_normalized, _NAME.findall(current)))
+    text = _PIN.sub(lambda pin: f"{pin[1]}=={installed.get(_normalized(pin[1]), pin[2])}", current) or _HEADER
+    added = [f"{name}=={version}\n" for name, version in installed.items() if name not in listed]
+    return text.rstrip("\n") + "\n" + "".join(added)
+
+
+def changed_pins(folder: Path) -> list[str]:
+    installed = installed_versions()
+    return [
+        f"{name} {version} (installed: {installed[_normalized(name)]})"
+        for name, version in _PIN.findall(read_text(folder / CONSTRAINTS))
+        if installed.get(_normalized(name), version) != version
+    ]
+
+
+def pin_warnings(folder: Path, refresh: str, *, has_hooks: bool) -> Iterator[str]:
+    """Describe why the deployed dependencies may not be the tested ones. `refresh` is the command that pins them."""
+    if not (folder / CONSTRAINTS).exists():
+        yield f"There is no {CONSTRAINTS}, so each deployment chooses versions anew. Run `{refresh}`."
+        return
+    requirements, pinned = read_text(folder / "requirements.txt"), _NAME.findall(read_text(folder / CONSTRAINTS))
+    if changed := changed_pins(folder):
+        yield (
+            f"{CONSTRAINTS} pins other versions than the installed ones: {', '.join(changed)}. "
+            f"Run `{refresh}` to deploy the installed ones, or `pip install -r requirements.txt {USE_CONSTRAINTS}`."
+        )
+    needed = {_normalized(name) for name in _NAME.findall(f"{requirements}\n{_library_requirements()}")}
+    if unpinned := sorted(needed & installed_versions().keys() - set(map(_normalized, pinned))):
+        yield f"{CONSTRAINTS} has no version for {', '.join(unpinned)}. Run `{refresh}`."
+    if not has_hooks and CONSTRAINTS not in requirements:
+        yield f"A build in Azure ignores {CONSTRAINTS}. Add to requirements.txt: {USE_CONSTRAINTS}"
+
+
+def library_problem(folder: Path) -> str | None:
+    """Say so if requirements.txt would deploy another build of this library than the installed one.
+
+    Builds can share a version number, so a local wheel or folder is compared by its code, and a URL by pip's record.
+    """
+    requirements = read_text(folder / "requirements.txt")
+    if not (found := _REQUIREMENT.search(requirements)):
+        # A fork of the sample contains the library. A private index or an included file may also provide it.
+        if (folder / "shared/idempotency").is_dir() or _PROVIDED.search(requirements):
+            return None
+        return f"requirements.txt does not list {DISTRIBUTION}. Add the line that `idempotent-consumers init` prints."
+    source = found[1] or (folder / found[2].strip()).resolve().as_uri()
+    path = local_path(source) if source.startswith("file:") else None
+    try:
+        if _has_installed_code(path) if path else source.partition("#")[0] in _installed_urls():
+            return None
+    except (OSError, zipfile.BadZipFile):
+        return f"requirements.txt takes {DISTRIBUTION} from {path}, which is missing or damaged. Correct that line."
+    install = shell_words(["pip", "install", "--force-reinstall", "--no-deps", str(path or source)])
+    return (
+        f"requirements.txt would deploy another build of {DISTRIBUTION} than the installed one, which the tests use. "
+        f"Point it to the installed build, or run `{install}` and test again."
+    )
+
+
+def _has_installed_code(path: Path) -> bool:
+    if path.is_dir():
+        root = path / "shared"
+        if not root.is_dir():
+            raise FileNotFoundError(root)
+        return all(_code(root / name) == _code(PACKAGE / name) for name in _modules())
+    with zipfile.ZipFile(path) as wheel:
+        files = {name.partition("/")[2]: wheel.read(name) for name in wheel.namelist() if name.endswith(".py")}
+    return all(files.get(name) == _code(PACKAGE / name) for name in _modules())
+
+
+def _modules() -> Iterator[str]:
+    """Yield the library's modules, without the sample, the local services and the templates."""
+    for path in PACKAGE.glob("*/**/*.py"):
+        if (name := path.relative_to(PACKAGE)).parts[0] not in ("retail", "local", "infra"):
+            yield name.as_posix()
+
+
+def _code(path: Path) -> bytes | None:
+    return path.read_bytes() if path.is_file() else None
+
+
+def _installed_urls() -> list[str]:
+    """Return the URLs that name the installed build. A branch or tag does not, because it can move."""
+    record = next((each.read_text("direct_url.json") for each in metadata.distributions(name=DISTRIBUTION)), None)
+    if not record:
+        return []
+    url = source_from(record).partition("#")[0]
+    lengths = range(len(url) - 33, len(url)) if "vcs_info" in json.loads(record) else ()
+    return [url, *(url[:length] for length in lengths)]  # A commit id can be abbreviated to seven digits.
+
+
+def _library_requirements() -> str:
+    return "\n".join(line for each in metadata.distributions(name=DISTRIBUTION) for line in each.requires or ())
+
+
+def _normalized(name: str) -> str:
+    return re.sub(r"[-_.]+", "-", name).lower()

@@ -1,0 +1,262 @@
+"""Combines each source's backlog, logged failures and attempt records into one entry for each problem."""
+
+import asyncio
+import re
+from collections import defaultdict
+from collections.abc import Awaitable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from datetime import UTC, datetime, timedelta
+from pathlib import Path
+
+from ...host_rules.host_json import read_host_settings
+from ...idempotency.outbox.stored_messages import field_of
+from ...idempotency.storage.partition_key import field_at
+from ...idempotency.supervision import attempt_records
+from ..environment.insights import NoTelemetry
+from ..environment.services import Services
+from ..environment.sources import Kind, Source, sources_of
+from ..errors import InvalidRequest, ServiceUnavailable, gather
+from ..failed_messages.grouping import pattern_of
+from ..stuck_work.outbox import foreign_owner
+from ..stuck_work.pending import Step
+from . import failures, hubs, queues, timers
+from .app_health import State, ask_app
+from .backlog import NEVER, Backlog, Waiting
+from .failures import CRASHED, RECENT, Failure
+
+FAILING, CRASHING, STALLED, UNREAD = "failing", "crashing the worker", "stalled", "not read"
+POISONED, UNHEALTHY = "in the poison queue", "unhealthy"
+_HISTORY = timedelta(days=1)
+"""How far back the logs are searched for the first failure of a message."""
+_NO_HEARTBEAT = timedelta(seconds=30)
+"""A live run rewrites its attempt record every three seconds."""
+_MAX_RECORDS = 1_000
+_CRASH = "A worker ended while a message was running, for example because it ran out of memory."
+_DOCTOR = ("doctor",)
+
+
+@dataclass(frozen=True, slots=True)
+class Problem:
+    owner: str
+    reason: str
+    count: int
+    since: datetime
+    description: str
+    next_step: Step
+    message_id: str = ""
+    other_ids: Sequence[str] = ()
+    """The other messages that are failing for the same cause."""
+
+
+@dataclass(slots=True)
+class Live:
+    problems: list[Problem] = field(default_factory=list)
+    relay: list[Problem] = field(default_factory=list)
+    """The destinations to which the relay is failing to send. The owner is empty if it fails for all of them."""
+    unknown: list[str] = field(default_factory=list)
+    """What could not be checked, and why."""
+
+
+def clock() -> datetime:
+    return datetime.now(UTC)
+
+
+class Inspection:
+    """One look at the app. A check that cannot be made is noted in `unknown`, and does not stop the others."""
+
+    def __init__(self, services: Services, folder: Path | None = None) -> None:
+        self.now = clock()
+        self.sources = sources_of(services)
+        self._services = services
+        self._host = read_host_settings(services.target.settings, folder) or {}
+        self._unknown: dict[str, list[str]] = defaultdict(list)
+
+    @property
+    def unknown(self) -> list[str]:
+        return [f"{', '.join(sorted(set(subjects)))}: {why.rstrip('.')}." for why, subjects in self._unknown.items()]
+
+    async def live(self) -> Live:
+        (backlogs, logs), app = await asyncio.gather(self._backlogs_and_logs(), self._app())
+        seen: set[str] = set()
+        inspections = []
+        for source in self.sources:  # A `once` helper with several callers has its failures listed under the first.
+            own = [] if source.owner in seen else [each for each in logs if each.latest.consumer == source.owner]
+            cleared = min(backlogs[each].cleared_until for each in self.sources if each.owner == source.owner)
+            own = [each for each in own if each.latest.event != "RelayRetrying"]
+            inspections.append(self._problems(source, replace(backlogs[source], cleared_until=cleared), own))
+            seen.add(source.owner)
+        found = [problem for problems in await gather(inspections) for problem in problems]
+        relay = await self.checked("the relay", self._relay(logs), [])
+        return Live([*app, *sorted(found, key=lambda each: each.since)], relay, self.unknown)
+
+    async def checked[T](self, subject: str, check: Awaitable[T], otherwise: T) -> T:
+        try:
+            return await check
+        except NoTelemetry as why:
+            self._unknown[f"Application Insights: {why}"].append(subject)
+        except (InvalidRequest, ServiceUnavailable) as error:
+            self._unknown[str(error)].append(subject)
+        return otherwise
+
+    async def backlog(self, source: Source) -> Backlog:
+        services, now = self._services, self.now
+        match source.kind:
+            case Kind.SERVICE_BUS | Kind.STORAGE_QUEUE:
+                reading = queues.backlog_of(services, source, now)
+            case Kind.EVENT_HUB:
+                reading = hubs.backlog_of(services, source, now, self._host)
+            case Kind.TIMER:
+                reading = timers.backlog_of(services, source, now)
+            case Kind.OTHER if source.function:
+                return Backlog(doubt="the backlog of its trigger cannot be read")
+            case _:
+                return Backlog()
+        return await self.checked(source.owner, reading, Backlog())
+
+    async def _backlogs_and_logs(self) -> tuple[Mapping[Source, Backlog], list[Failure]]:
+        services, subject = self._services, "failing messages"
+        scheduled = [each for each in self.sources if each.kind is Kind.TIMER]
+        others = {each.owner for each in self.sources if each.container} - {each.owner for each in scheduled}
+        logs, found = await asyncio.gather(
+            self.checked(
+                subject, failures.logged(services, {*others, *services.runtime.relays}, self.now - _HISTORY), []
+            ),
+            gather(map(self.backlog, self.sources)),
+        )
+        backlogs = dict(zip(self.sources, found, strict=True))
+        last_runs = [at for each in scheduled if (at := backlogs[each].cleared_until) > NEVER]
+        since = min([self.now, *last_runs]) - RECENT
+        of_timers = failures.logged(services, {each.owner for each in scheduled}, since, timers=True)
+        return backlogs, logs + await self.checked(subject, of_timers, [])
+
+    async def _app(self) -> list[Problem]:
+        """Requests leave no backlog, so only the app itself can show that it is able to receive them."""
+        has_route = "health" in self._services.runtime.declarations.endpoints
+        if not (has_route or any(each.kind is Kind.HTTP for each in self.sources)):
+            return []
+        state, text = await ask_app(self._services, self._host)
+        if state is State.UNKNOWN:
+            self._unknown[text].append("whether the app responds")
+        step = Step("Check the app's log and its settings.", _DOCTOR)
+        return [Problem("the app", UNHEALTHY, 1, self.now, text, step)] if state is State.FAILED else []
+
+    async def _problems(self, source: Source, backlog: Backlog, logs: Sequence[Failure]) -> list[Problem]:
+        services, owner = self._services, source.owner
+        checking = failures.current(services, source, logs, backlog.cleared_until, self.now)
+        # If the store cannot be read, it is probably the cause, and the recent failures are shown as they were logged.
+        recent = [each for each in logs if each.latest.last >= max(backlog.cleared_until, self.now - RECENT)]
+        failing, found = await self.checked(owner, checking, recent), []
+        if poisoned := backlog.poisoned:
+            limit = self._host.get("extensions:queues:maxdequeuecount", "5")
+            spent = [each for each in logs if each not in failing or str(each.attempt) == limit]
+            failing = [each for each in failing if each not in spent]
+            causes = ", ".join(sorted({each.telling.cause for each in spent})[:3])
+            advice = (
+                f"Fix the cause, which is in the app's log. Then move the messages back to {source.entity} with Move "
+                "Messages in Azure Storage Explorer, or send them again and delete them from the poison queue."
+            )
+            step = replace(_step(FAILING, spent[0].latest.message_id if spent else ""), advice=advice)
+            text = f"{causes}. {poisoned.text}" if causes else poisoned.text
+            found.append(Problem(owner, POISONED, poisoned.count, poisoned.since, text, step))
+        problems = list(_by_cause(source, failing))
+        is_logged = any(each.reason == CRASHING for each in problems)
+        if not is_logged and (crashed_at := await self.checked(owner, self._crash(source, backlog), None)):
+            id = backlog.redelivered[0].message_id if backlog.redelivered else ""
+            problems.insert(0, Problem(owner, CRASHING, 1, crashed_at, _CRASH, _step(CRASHING, id), id))
+        if not problems and source.container and (again := backlog.redelivered):
+            text = f"{again[0].text} The logs that could be read show no cause."
+            step = _step(FAILING, id := again[0].message_id)
+            problems.append(Problem(owner, FAILING, len(again), again[0].since, text, step, id))
+        if (stall := backlog.stall) and problems:
+            first = problems[0]
+            text = f"{first.description} {stall.text}"
+            problems[0] = replace(first, since=min(first.since, stall.since), description=text)
+        elif stall:
+            problems.append(self._stalled(source, stall))
+        elif problems:
+            failed_at = max((each.latest.last for each in failing), default=self.now)
+            behind = backlog.held_up_by(failed_at) - sum(each.count for each in problems)
+            problems[0] = _with_events_behind(problems[0], behind)
+        elif backlog.doubt:
+            self._unknown[backlog.doubt].append(owner)
+        return found + problems
+
+    async def _crash(self, source: Source, backlog: Backlog) -> datetime | None:
+        """Return when a worker left an attempt record for a message that may still be waiting.
+
+        A record also outlasts a message that has been rejected, so the record alone is no evidence.
+        """
+        is_waiting = backlog.redelivered or (source.kind is Kind.EVENT_HUB and backlog.cleared_until < self.now)
+        if not (is_waiting and source.container and source.owner in self._services.consumers):
+            return None
+        times = []
+        for each in await self._services.queries(source.container).with_prefix(attempt_records.PREFIX, _MAX_RECORDS):
+            consumer, runs = (field_at(each.body, ("attemptRecords", name)) for name in ("consumer", "runs"))
+            has_ended = each.written_at < self.now - _NO_HEARTBEAT or (isinstance(runs, dict) and len(runs) > 2)
+            is_new = each.written_at + timedelta(seconds=1) > backlog.cleared_until
+            if consumer == source.owner and has_ended and is_new:
+                times.append(each.written_at)
+        return min(times, default=None)
+
+    def _stalled(self, source: Source, stall: Waiting) -> Problem:
+        if source.container is None:
+            cause = "This app has no consumer for it, and nothing else is reading it."
+            advice = "Start its reader, or move its messages and stop sending to it."
+            step = Step(advice, ("status",))
+            return Problem(source.owner, UNREAD, stall.count, stall.since, f"{cause} {stall.text}", step)
+        cause = "Nothing is being processed. The app may be stopped, or the function disabled or hanging."
+        off = re.compile(rf"AzureWebJobs[._]{re.escape(source.function)}[._]Disabled", re.IGNORECASE)
+        for name, value in self._services.target.settings.items():
+            if off.fullmatch(name) and value.lower() in ("true", "1") and not self._services.target.holds_defaults:
+                cause = f"The setting {name} disables the function."
+        step = Step(f"Check that the app is running and that {source.function} is enabled.", _DOCTOR)
+        return Problem(source.owner, STALLED, stall.count, stall.since, f"{cause} {stall.text}", step)
+
+    async def _relay(self, logs: Sequence[Failure]) -> list[Problem]:
+        """A failure of the relay is current while a message that was published before it is unsent."""
+        found = []
+        for each in logs:
+            latest = each.latest
+            if latest.event == "RelayRetrying" and latest.last > self.now - RECENT:
+                unsent = await self._services.queries(latest.consumer).unsent(latest.last, _MAX_RECORDS)
+                unsent = [one for one in unsent if not foreign_owner(self._services, one)]
+                own = [one for one in unsent if latest.message_id in ("", field_of(one.body, "destination"))]
+                if own:
+                    since, text = datetime.fromtimestamp(own[0].body["unsent"], UTC), _sentence(latest.error)
+                    step = Step("Check that the app can reach the broker. The relay keeps retrying.", _DOCTOR)
+                    found.append(Problem(latest.message_id, "relay failing", len(own), since, text, step))
+        return found
+
+
+def _by_cause(source: Source, failing: Sequence[Failure]) -> Iterator[Problem]:
+    if source.kind is Kind.EVENT_HUB and any(each.telling.is_detailed for each in failing):
+        failing = [each for each in failing if each.telling.is_detailed]  # The others only wait behind these.
+    groups: dict[str, list[Failure]] = defaultdict(list)
+    for each in sorted(failing, key=lambda each: each.began):
+        groups[pattern_of(each.telling.cause, [each.latest.message_id])].append(each)
+    for first, *others in groups.values():
+        id, cause = first.latest.message_id, first.telling.cause
+        reason = CRASHING if cause.startswith(CRASHED) else FAILING
+        which = f"{'The oldest is message' if others else 'Message'} {id}." if id else ""
+        text = f"{_CRASH if reason == CRASHING else _sentence(cause)} {which}".rstrip()
+        other_ids = [each.latest.message_id for each in others]
+        yield Problem(source.owner, reason, len(others) + 1, first.began, text, _step(reason, id), id, other_ids)
+
+
+def _with_events_behind(problem: Problem, count: int) -> Problem:
+    if count <= 0:
+        return problem
+    events = "1 event waits" if count == 1 else f"{count:,} events wait"
+    return replace(problem, description=f"{problem.description} Up to {events} behind it.")
+
+
+def _step(reason: str, id: str) -> Step:
+    advice = {
+        FAILING: "Fix the cause. The app's log has the details.",
+        CRASHING: "Check the host's log. The message is rejected after three crashes.",
+    }[reason]
+    return Step(advice, ("explain", *["--"] * id.startswith("-"), id) if id and id[0] != "#" else _DOCTOR)
+
+
+def _sentence(text: str) -> str:
+    return f"{text.rstrip('.')}."

@@ -1,0 +1,190 @@
+"""Reads the backlog of Service Bus entities and Storage queues. Peeking locks nothing and counts no delivery."""
+
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from contextlib import asynccontextmanager, suppress
+from dataclasses import dataclass, replace
+from datetime import datetime
+from functools import partial
+from typing import Any
+
+from azure.core.exceptions import ResourceNotFoundError
+from azure.identity.aio import DefaultAzureCredential
+from azure.servicebus import ServiceBusMessageState, ServiceBusReceivedMessage
+from azure.servicebus._common import mgmt_handlers
+from azure.servicebus._common.constants import REQUEST_RESPONSE_PEEK_OPERATION
+from azure.servicebus.exceptions import MessagingEntityNotFoundError, ServiceBusAuthenticationError
+from azure.storage.queue.aio import QueueClient
+
+from ...app import Service
+from ...app.configuration.settings import StorageSettings
+from ...host_rules.app_settings import connection_settings
+from ...idempotency import TransientFailure
+from ..environment.services import Services, causes
+from ..environment.sources import Kind, Source, connected
+from ..errors import InvalidRequest
+from ..failed_messages.encoded_messages import keeping_content
+from . import backlog
+from .backlog import ALWAYS, NEVER, STALLED_AFTER, Backlog, Waiting, counted, has_committed
+
+_PAGE = 32
+"""The most messages that a Storage queue shows. A page of Service Bus messages has the same size."""
+_MAX_SKIPPED = 1_000
+"""The most scheduled or deferred messages that are read in search of an active one."""
+_PEEK_SECONDS = 15.0
+_REDELIVERED = 2
+"""The number of failed deliveries that is reported. One is normal when an instance is shut down."""
+
+
+@dataclass(frozen=True, slots=True)
+class Queued:
+    id: str
+    since: datetime
+    failed_deliveries: int
+
+
+@dataclass(frozen=True, slots=True)
+class Head:
+    """The first messages that are ready for delivery."""
+
+    messages: Sequence[Queued]
+    is_complete: bool = True
+    """False if the queue may hold other messages that are being delivered or waiting."""
+
+
+async def backlog_of(services: Services, source: Source, now: datetime) -> Backlog:
+    async with connected(services, source) as broker:
+        head = await _head(broker, source)
+        found = Backlog(
+            cleared_until=min((each.since for each in head.messages), default=ALWAYS if head.is_complete else NEVER),
+            redelivered=[
+                Waiting(each.since, 1, f"Message {each.id} has been delivered {each.failed_deliveries} times.", each.id)
+                for each in head.messages
+                if each.failed_deliveries >= _REDELIVERED
+            ],
+            poisoned=await _poisoned(broker, source) if source.kind is Kind.STORAGE_QUEUE else None,
+        )
+        if source.kind is Kind.STORAGE_QUEUE and not head.is_complete:  # A message that is being retried is invisible.
+            found = replace(found, cleared_until=NEVER)
+        elif not head.messages and not head.is_complete:
+            return replace(found, doubt=f"its first {_MAX_SKIPPED:,} messages are scheduled or deferred")
+        since = min((each.since for each in head.messages), default=ALWAYS)
+        if since > now - STALLED_AFTER or await has_committed(services, source, now - STALLED_AFTER):
+            return found
+        await backlog.pause()
+        if not {each.id for each in head.messages} <= {each.id for each in (await _head(broker, source)).messages}:
+            return found
+    amount = f"{'At least ' * (not head.is_complete)}{counted(len(head.messages), 'message')}"
+    return replace(found, stall=Waiting(since, len(head.messages), f"{amount} waiting in {source.path}."))
+
+
+async def head_of(services: Services, source: Source) -> Head:
+    async with connected(services, source) as broker:
+        return await _head(broker, source)
+
+
+async def first_active(services: Services, source: Source, limit: int) -> list[ServiceBusReceivedMessage]:
+    """Peek at the first `limit` messages of a Service Bus entity, and leave out the scheduled and deferred ones."""
+    async with services.calling(Service.SERVICE_BUS, source.path), _peeking(services, source) as peek:
+        page = await services.throttle.call(partial(peek, 1, limit))
+    return [each for each in page if each.state is ServiceBusMessageState.ACTIVE]
+
+
+async def _head(broker: Services, source: Source) -> Head:
+    if source.kind is Kind.STORAGE_QUEUE:
+        messages, count = await _storage_queue(broker, source.entity)
+        return Head(messages, count <= len(messages))
+    try:
+        return await _service_bus(broker, source)
+    except InvalidRequest as error:  # Service Bus also reports a missing entity as a failed authentication.
+        missing = MessagingEntityNotFoundError | ServiceBusAuthenticationError
+        if source.may_be_deleted and any(isinstance(each, missing) for each in causes(error)):
+            return Head(())
+        raise
+
+
+async def _poisoned(broker: Services, source: Source) -> Waiting | None:
+    messages, count = await _storage_queue(broker, name := f"{source.entity}-poison")
+    since = min((each.since for each in messages), default=None)
+    return Waiting(since, count, f"{counted(count, 'message')} in {name}.") if since else None
+
+
+async def _service_bus(broker: Services, source: Source) -> Head:
+    async with broker.calling(Service.SERVICE_BUS, source.path), _peeking(broker, source) as peek:
+        start, skipped = 1, 0
+        while skipped < _MAX_SKIPPED:
+            if not (page := await broker.throttle.call(partial(peek, start, 250 if skipped else _PAGE))):
+                return Head(())
+            if active := [each for each in page if each.state is ServiceBusMessageState.ACTIVE]:
+                return Head(list(map(_queued, active)), len(page) < _PAGE)
+            start, skipped = (page[-1].sequence_number or start) + 1, skipped + len(page)
+    return Head((), is_complete=False)
+
+
+def _queued(message: ServiceBusReceivedMessage) -> Queued:
+    since = max(message.enqueued_time_utc or NEVER, message.scheduled_enqueue_time_utc or NEVER)
+    return Queued(str(message.message_id or f"#{message.sequence_number}"), since, message.delivery_count or 0)
+
+
+@asynccontextmanager
+async def _peeking(
+    broker: Services, source: Source
+) -> AsyncIterator[Callable[[int, int], Awaitable[list[ServiceBusReceivedMessage]]]]:
+    """Yield a function that peeks at a number of messages, beginning with a sequence number.
+
+    The SDK's receivers cannot peek at an entity with sessions without locking one of them, which would hold up the app.
+    Its session browser has only a management link, through which Service Bus shows the messages of all sessions.
+    """
+    client: Any = broker.service_bus()
+    if source.sessions:
+        names = map(broker.runtime.clients.resolve, filter(None, (source.entity, source.group)))
+        link = client._create_session_browser(*names)
+    elif source.group:
+        link = client.get_subscription_receiver(source.entity, source.group)
+    else:
+        link = client.get_queue_receiver(source.entity)
+
+    async def peek(start: int, count: int) -> Any:
+        if not source.sessions:
+            return await link.peek_messages(count, sequence_number=start, timeout=_PEEK_SECONDS)
+        return await link._mgmt_request_response_with_retry(
+            REQUEST_RESPONSE_PEEK_OPERATION,
+            {"from-sequence-number": link._amqp_transport.AMQP_LONG_VALUE(start), "message-count": count},
+            partial(mgmt_handlers.peek_op, receiver=link, amqp_transport=link._amqp_transport),
+            keep_alive_associated_link=False,
+            timeout=_PEEK_SECONDS,
+        )
+
+    with keeping_content():
+        try:
+            yield peek
+        finally:
+            await link.close()
+
+
+async def _storage_queue(broker: Services, name: str) -> tuple[list[Queued], int]:
+    """Return the first visible messages, and the number of all messages. The host creates a queue on first use."""
+    async with broker.calling(Service.STORAGE, name), queue_client(broker, name) as queue:
+        with suppress(ResourceNotFoundError):
+            count = (await queue.get_queue_properties()).approximate_message_count or 0
+            messages = await queue.peek_messages(_PAGE)
+            return [Queued(each.id, each.inserted_on or NEVER, each.dequeue_count or 0) for each in messages], count
+    return [], 0
+
+
+def queue_client(broker: Services, name: str) -> QueueClient:
+    clients = broker.runtime.clients
+    name = clients.resolve(name).lower()
+    connection = connection_settings(broker.target.settings, broker.runtime.declarations.connections.storage)
+    url = connection.get("__queueserviceuri")
+    try:
+        settings = clients.settings(StorageSettings)
+    except TransientFailure:
+        if not url:
+            raise
+        credential = DefaultAzureCredential()  # A trigger's connection may name only the queue endpoint.
+        broker.runtime.on_close(credential.close)
+        return QueueClient(url, name, credential, retry_total=0)
+    if settings.connection_string:
+        return QueueClient.from_connection_string(settings.connection_string.get_secret_value(), name, retry_total=0)
+    url = url or broker.storage.table.url.replace(".table.", ".queue.", 1)
+    return QueueClient(url, name, broker.credential, retry_total=0)

@@ -1,0 +1,47 @@
+"""Reads the schedule monitor, in which the Functions host records a timer's last run and its next one."""
+
+import json
+from contextlib import suppress
+from datetime import UTC, datetime
+
+from azure.core.exceptions import ResourceNotFoundError
+
+from ...app import Service
+from ..environment.services import Services
+from ..environment.sources import Source
+from ..text import moment
+from .backlog import NEVER, STALLED_AFTER, Backlog, Waiting, has_committed
+
+_CONTAINER = "azure-webjobs-hosts"
+
+
+async def backlog_of(services: Services, source: Source, now: datetime) -> Backlog:
+    """`cleared_until` is the start of the last run, or `NEVER` if that is unknown."""
+    last, due = await _schedule(services, source.function) or (NEVER, None)
+    if (due and due > now - STALLED_AFTER) or await has_committed(services, source, now - STALLED_AFTER):
+        return Backlog(last)
+    if due is None:
+        return Backlog(doubt="the host has recorded no schedule for it, and it has not run recently")
+    return Backlog(last, Waiting(due, 1, f"The run that was due at {moment(due)[:16]} UTC has not finished."))
+
+
+async def _schedule(services: Services, function: str) -> tuple[datetime, datetime] | None:
+    """Each host id has a folder. The one that was written last belongs to the current app."""
+    async with services.calling(Service.STORAGE):
+        storage = services.runtime.clients.storage(_CONTAINER)
+        try:
+            with suppress(ResourceNotFoundError, ValueError, LookupError, TypeError):
+                ending = f"/host.functions.{function.lower()}/status"
+                blobs = [each async for each in storage.container.list_blobs("timers/")]
+                own = [each for each in blobs if each.name.lower().endswith(ending)]
+                download = await storage.container.download_blob(max(own, key=lambda each: each.last_modified).name)
+                status = json.loads(await download.readall())
+                return _time(status["Last"]), _time(status["Next"])
+        finally:
+            await storage.close()
+    return None
+
+
+def _time(text: str) -> datetime:
+    time = datetime.fromisoformat(text)
+    return time if time.tzinfo else time.replace(tzinfo=UTC)

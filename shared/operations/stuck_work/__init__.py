@@ -1,0 +1,1 @@
+"""Lists and resolves work that waits for an operator: external calls, sessions, unsent messages and `once` keys."""

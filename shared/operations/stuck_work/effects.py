@@ -1,0 +1,266 @@
+"""Lists and resolves external calls (effects) that a handler made without then committing its database changes.
+
+Such a call either completed or has an unknown outcome, which is called "in doubt". A message's calls are recorded in
+its claim, which is a deduplication marker that is written before the first call.
+"""
+
+import json
+from collections import Counter
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Mapping
+from contextlib import aclosing
+from dataclasses import replace
+from datetime import UTC, datetime
+from functools import partial
+from typing import Any
+
+from ...app import Service
+from ...idempotency import (
+    CommitConflict,
+    Document,
+    Done,
+    IdempotentConsumer,
+    InboxMarker,
+    StoredClaim,
+    close_claim,
+    lift_refusal,
+    resolve_effect,
+)
+from ...idempotency.effects.stored_claims import EXPIRING_SCHEMA, relisted_state
+from ...idempotency.markers.marker import MARKER_PREFIX
+from ..audit.trail import Audit
+from ..database.cosmos_queries import Stored
+from ..environment.services import Services
+from ..errors import Gaps, InvalidRequest
+from ..failed_messages.causes import cause_of
+from ..history.resolver import keys_of
+from . import once_keys
+from .pending import WHY, Pending, Step, changing, only
+
+IN_DOUBT, UNACCOUNTED, UNCOMMITTED = once_keys.IN_DOUBT, "unaccounted call", "uncommitted message"
+_UNRESOLVED = ("in-doubt", "invalid-result")
+_NOT_COMMITTED = "Its external calls have started, and it has not committed."
+_LIFT = "To finish the work instead, fix the cause and lift the refusal."
+_SEND_AGAIN = "No call is in doubt, so the message can finish when it is sent again."
+
+
+async def find(services: Services) -> list[Pending]:
+    """List the unfinished messages that started an external call and that no worker is processing.
+
+    Messages of consumers that no longer exist are included.
+    """
+    found: list[Stored] = []
+    for name in _containers_with_claims(services):
+        found += await services.queries(name).idle_claims(datetime.now(UTC))
+    copies = Counter(each.id for each in found)
+    items = [item for each in found if (item := _pending(services, each, qualified=copies[each.id] > 1))]
+    return items + await once_keys.find(services)
+
+
+def parse_result(text: str) -> Done:
+    """Parse the JSON that an operator entered as the result of an external call. Raises `InvalidRequest` if invalid."""
+    try:
+        return Done(json.loads(text))
+    except (ValueError, RecursionError) as error:
+        raise InvalidRequest(f"The result is not valid JSON: {error}.") from error
+
+
+async def resolve(
+    services: Services, name: str, audit: Audit | None, *, effect: str, result: Done | None, correct: bool = False
+) -> Pending:
+    """Record whether an external call happened, and its result if it did.
+
+    `result` is None if the call did not happen. If `correct` is true, an outcome that is already recorded is replaced.
+    """
+    function = once_keys.once_name(services, effect)
+    key = await once_keys.resolvable(services, function, name) if function else None
+    item = key or await _by_name(services, name, function)
+    if item.owner in services.runtime.declarations.once:
+        return await once_keys.resolve(services, item, audit, result, correct=correct)
+    parameters = {"effect": effect, "done": result is not None, **({"result": result.result} if result else {})}
+    change = partial(resolve_effect, step=effect, answer=result, correct=correct)
+    return await _change(services, item, audit, "correct" if correct else "resolve", change, parameters)
+
+
+async def lift(services: Services, name: str, audit: Audit | None) -> Pending:
+    """Allow a message rejected as `Refused` or `Unaccounted` to be processed again, without repeating completed calls.
+
+    `Refused` means that an external service declined a call. `Unaccounted` means that a call completed, but the
+    handler's changes were not committed.
+
+    You can pass up to 1,000 names. Nothing is changed unless all of them are valid.
+    """
+    return await _change(services, await _by_name(services, name), audit, "lift", lift_refusal)
+
+
+async def close(services: Services, name: str, audit: Audit | None) -> Pending:
+    """Record that you reversed or completed a message's external calls by hand. Later copies of it are rejected."""
+    return await _change(services, await _by_name(services, name), audit, "close", close_claim)
+
+
+async def relist(services: Services, audit: Audit | None, gaps: Gaps) -> AsyncIterator[Pending]:
+    """Repair the markers that version 0.1.0 wrote for messages that were rejected after an external call completed.
+
+    Those markers expire and are missing from `effects list`. Each is rewritten so that it is listed and has no TTL, and
+    its previous state is yielded. If `audit` is None, nothing is written. A marker that changes during the scan is
+    skipped, and a warning about it is added to `gaps`.
+    """
+    for container in _containers_with_claims(services):
+        async with aclosing(services.queries(container).markers_of_schema(EXPIRING_SCHEMA)) as markers:
+            async for found in markers:
+                if item := await _relist_one(services, found, audit, gaps):
+                    yield item
+
+
+async def _relist_one(services: Services, found: Stored, audit: Audit | None, gaps: Gaps) -> Pending | None:
+    async with services.calling(Service.COSMOS):
+        document = await services.runtime.stores[found.container].read(found.partition, found.id)
+    claim = StoredClaim.of(found.partition, document) if document else None
+    if claim is None or (state := relisted_state(claim)) is None:
+        return None
+    stored = replace(found, body={**claim.document.body, "_etag": claim.document.etag})
+    item = _pending(services, stored, qualified=False)
+    if item and audit:
+        try:
+            async with changing(services, audit, "relist", item) as store:
+                await claim.rewrite(store, *state)
+        except InvalidRequest as error:
+            if not isinstance(error.__cause__, CommitConflict):
+                raise
+            gaps.note(f"{item.name} was skipped, because it changed during the scan. Run this command again.")
+            return None
+    return item
+
+
+def _containers_with_claims(services: Services) -> list[str]:
+    return [name for name in services.runtime.stores if services.topology.indexes(name, "/claimedUntil/?")]
+
+
+def unresolved(item: Pending) -> list[str]:
+    """Return the external calls that an operator can resolve: those with an unknown outcome or invalid result."""
+    return [call["effect"] for call in item.calls if call["state"] in _UNRESOLVED]
+
+
+async def _change(
+    services: Services,
+    item: Pending,
+    audit: Audit | None,
+    action: str,
+    change: Callable[..., Awaitable[None]],
+    parameters: Mapping[str, Any] | None = None,
+) -> Pending:
+    """Apply `change` to the record of a message's external calls.
+
+    The change is first tried as a dry run, so that an invalid request fails before an audit record is written.
+    """
+    change = partial(change, _consumer(services, item), item.partition, item.stored.id)
+    try:
+        async with services.calling(Service.COSMOS):
+            await change(dry_run=True)
+    except (LookupError, ValueError) as error:
+        raise InvalidRequest(str(error), ("--correct",) if "Request a correction" in str(error) else ()) from error
+    if audit:
+        async with changing(services, audit, action, item, parameters):
+            await change()
+    return item
+
+
+async def _by_name(services: Services, name: str, function: str | None = None) -> Pending:
+    """Find a message's record of external calls (its claim) by `KEY` or `KEY:PARTITION`, or else by any of its ids.
+
+    This also finds claims that `effects list` omits because the external service refused the call. An id also finds the
+    keys of the `once` function named `function`.
+    """
+    key, _, partition = name.partition(":")
+    found = await _claims(services, {key}, qualified=bool(partition))
+    if len(found) > 1 and not partition:
+        raise InvalidRequest(f"{key} exists in several partitions. Write {key}:PARTITION.")
+    for item in found:
+        if item.name == name:
+            return item
+    keys = await keys_of(services, name)
+    found = await _claims(services, keys, qualified=True) if keys else []
+    if function:
+        found += filter(None, [await once_keys.resolvable(services, function, each) for each in keys])
+    return only(found, name, "effects")
+
+
+async def _claims(services: Services, keys: Collection[str], *, qualified: bool) -> list[Pending]:
+    return [
+        item
+        for container in services.runtime.stores
+        if container not in services.runtime.declarations.tables
+        for stored in await services.queries(container).by_id({MARKER_PREFIX + key for key in keys})
+        if (item := _pending(services, stored, qualified=qualified))
+        and item.owner not in services.runtime.declarations.once
+    ]
+
+
+def _consumer(services: Services, item: Pending) -> IdempotentConsumer[Any]:
+    """Return the consumer that made the external calls in `item`.
+
+    If that consumer was removed from the app, return a copy of another consumer of the same container under the removed
+    consumer's name. Changing the record needs only a consumer's store and marker TTL.
+    """
+    for declared in sorted(services.consumers.values(), key=lambda each: each.consumer.name != item.owner):
+        consumer, container = declared.consumer, services.runtime.container_of(declared)
+        if container == item.stored.container and isinstance(consumer, IdempotentConsumer):
+            if consumer.name == item.owner:
+                return consumer
+            if isinstance(consumer.placement, InboxMarker):
+                return replace(consumer, name=item.owner, effects=())
+    raise InvalidRequest(f"This app has no consumer {item.owner}. Run the command from a version that has it.")
+
+
+def _pending(services: Services, stored: Stored, *, qualified: bool) -> Pending | None:
+    claim = StoredClaim.of(stored.partition, Document(id=stored.id, body=stored.body, etag=stored.body["_etag"]))
+    if claim is None:
+        return None
+    marker, refusal = claim.marker, claim.claim.refusal
+    name = f"{marker.key}:{stored.partition}" if qualified else marker.key
+    declared = services.consumers.get(marker.consumer)
+    shapes = {each.name: each.expected_result for each in getattr(declared and declared.consumer, "effects", ())}
+    calls = [
+        {
+            "effect": step.id,
+            "state": step.state.value,
+            "idempotency_key": step.idempotency_key,
+            "result": step.result,
+            "expected_result": shapes.get(step.effect),
+            "detail": step.detail,
+        }
+        for step in claim.steps
+    ]
+    wait = "" if refusal else "Wait if the message is still queued. "
+    description = cause_of(refusal.description) if refusal else _NOT_COMMITTED
+    if call := next((step for step in claim.steps if step.state in _UNRESOLVED), None):
+        shape = shapes.get(call.effect) or "what the effect's function returns, not the provider's raw response"
+        state = IN_DOUBT if refusal or call.state == "invalid-result" else UNCOMMITTED
+        resolving = ("effects", "resolve", name, call.id)
+        not_done = Step("If the call did not happen, record that.", (*resolving, "--not-done", *WHY), takes_many=True)
+        step = Step(
+            f"If the call happened, record its result as JSON: {shape}.",
+            (*resolving, "--done", "RESULT", *WHY),
+            not_done if call.state == "in-doubt" else None,
+            facts=f"{wait}Ask the provider about idempotency key {call.idempotency_key}.",
+        )
+        if call.detail:
+            description += f" The result of {call.id} could not be stored: {call.detail}."
+    else:
+        state = UNACCOUNTED if refusal else UNCOMMITTED
+        completed = any(call["state"] == "done" for call in calls)
+        advice = "reverse the completed calls by hand, then close it" if completed else "close it"
+        advice = f"{advice.capitalize()}." if refusal else f"{wait}{_SEND_AGAIN} To give it up instead, {advice}."
+        lifting = Step(_LIFT, ("effects", "lift", name, *WHY), takes_many=True)
+        step = Step(advice, ("effects", "close", name, *WHY), lifting if refusal else None)
+    return Pending(
+        name=name,
+        owner=marker.consumer,
+        message_id=marker.message_id,
+        partition=stored.partition,
+        since=marker.processed_at,
+        state=state,
+        description=description,
+        next_step=step,
+        stored=stored,
+        calls=calls,
+    )

@@ -1,0 +1,126 @@
+"""Lists and resolves the stopped keys of `once` functions, whose work may or may not be done, and frees finished keys.
+
+A table has no index with which to find them. But a key is stopped only when a message is parked for it.
+"""
+
+import re
+from collections.abc import Mapping
+from typing import cast
+
+from ...app import Service
+from ...app.once import results
+from ...app.once.messages import KEY_PROPERTY
+from ...idempotency import Document, Done, Marker, Reason
+from ...idempotency.once import Once
+from ..audit.trail import Audit
+from ..database.cosmos_queries import Stored
+from ..environment.services import Services
+from ..environment.sources import once_sources
+from ..errors import InvalidRequest, gather
+from ..failed_messages.causes import cause_of
+from ..failed_messages.model import OpenMessage, Selection
+from ..failed_messages.parked import ParkedEvents
+from .pending import WHY, Pending, Step, changing
+
+IN_DOUBT = "in-doubt call"
+FINISHED = "finished"
+SEND_AGAIN = "The key is free, but nothing runs by itself. Send the message again, or resubmit it if it is parked."
+_DIGEST = re.compile(r"[0-9a-f]{40}")
+_MAX_MESSAGES = 1_000
+_IF_DONE = (
+    "Find out whether the work was done. If so, record the JSON that a copy gets as its result, such as null. "
+    "That does not write the function's output bindings."
+)
+
+
+async def find(services: Services) -> list[Pending]:
+    functions = services.runtime.declarations.once
+    if not functions:
+        return []
+    source = ParkedEvents(services)
+    parked = [each for each in await source.find(Selection(reason=Reason.UNCERTAIN)) if each.consumer in functions]
+    keys = {
+        (each.failed.consumer, key): None
+        async for batch in source.open(sorted(parked, key=lambda each: each.since)[:_MAX_MESSAGES], lock=False)
+        for each in batch
+        if (key := key_of(each))
+    }
+    return [item for item in await gather(stopped(services, *each) for each in keys) if item]
+
+
+def once_name(services: Services, name: str) -> str | None:
+    """Return the `once` name that `name` stands for. It may also be the name of exactly one function."""
+    functions = services.runtime.declarations.once
+    if name in functions:
+        return name
+    found = {each.owner for each in once_sources(services) if each.function == name}
+    found |= {owner for owner, each in functions.items() if each.wrapper.__name__ == name}
+    return found.pop() if len(found) == 1 else None
+
+
+def key_of(message: OpenMessage) -> str | None:
+    """Return the digest of a parked message's key, if it has one."""
+    return str(key) if (key := message.delivery.properties.get(KEY_PROPERTY)) else None
+
+
+async def marker_of(services: Services, function: str, key: str) -> tuple[Document, Marker] | None:
+    async with services.calling(Service.COSMOS):
+        return await _keys(services, function).read(key)
+
+
+async def stopped(services: Services, function: str, key: str) -> Pending | None:
+    """Return the key if it waits for an operator."""
+    item = await resolvable(services, function, key)
+    return item if item and item.state == IN_DOUBT else None
+
+
+async def resolvable(services: Services, function: str, key: str) -> Pending | None:
+    """Return the key if it is stopped or finished."""
+    if not _DIGEST.fullmatch(key) or (found := await marker_of(services, function, key)) is None:
+        return None
+    document, marker = found
+    stop = marker.claim.refusal if marker.claim else None
+    if marker.claim and not stop:
+        return None
+    container = services.runtime.declarations.once[function].declaration.container.name
+    partition, _ = _keys(services, function).place_of(key)
+    call: Mapping[str, object] = {"effect": function, "state": "in-doubt", "idempotency_key": key}
+    resolving = ("effects", "resolve", key, function)
+    not_done = Step("If the work was not done, free the key.", (*resolving, "--not-done", *WHY), takes_many=True)
+    return Pending(
+        name=key,
+        owner=function,
+        message_id=marker.message_id,
+        partition=partition,
+        since=marker.processed_at,
+        state=IN_DOUBT if stop else FINISHED,
+        description=cause_of(stop.description) if stop else "",
+        next_step=Step(_IF_DONE, (*resolving, "--done", "RESULT", *WHY), not_done),
+        stored=Stored(container, partition, {**document.body, "_etag": document.etag}),
+        calls=[{**call, "result": None, "expected_result": "what the function returns", "detail": None}],
+    )
+
+
+async def resolve(
+    services: Services, item: Pending, audit: Audit | None, result: Done | None, *, correct: bool
+) -> Pending:
+    """Finish a stopped key with `result`, or free it if `result` is None. `correct` allows freeing a finished key."""
+    if item.state == FINISHED and (result or not correct):
+        problem = f"{item.name} is finished. To let its function run again, correct it to not done."
+        raise InvalidRequest(problem, ("--not-done", "--correct"))
+    function = item.owner
+    text, problems = results.record(str, result.result, {}) if result else (None, [])
+    for problem in problems:
+        raise InvalidRequest(f"Cannot record {problem}.")
+    if audit:
+        action = "correct" if correct else "resolve"
+        parameters = {"effect": function, "done": result is not None, **({"result": result.result} if result else {})}
+        async with changing(services, audit, action, item, parameters):
+            marker, etag = cast(Marker, item.stored.marker), item.stored.body["_etag"]
+            await _keys(services, function).resolve(marker, etag, Done(text) if result else None)
+    return item
+
+
+def _keys(services: Services, function: str) -> Once:
+    declaration = services.runtime.declarations.once[function].declaration
+    return services.runtime.once(declaration)

@@ -1,0 +1,153 @@
+"""Lists, retries and discards outbox messages, which a handler committed but which have not reached the broker.
+
+The relay is the function that sends them. A parked message is one that the relay no longer retries.
+"""
+
+from collections.abc import Mapping
+from datetime import UTC, datetime, timedelta
+from typing import Any
+
+from ...app import Service
+from ...idempotency import Delete, Document, Replace, SendRefusal
+from ...idempotency.documents.ids import OUTBOX_PREFIX
+from ...idempotency.outbox.owner import OWNER, Owner
+from ...idempotency.outbox.stored_messages import field_of
+from ..audit.originals import outbox_content
+from ..audit.trail import Audit
+from ..database.cosmos_queries import Stored
+from ..environment.services import Services
+from ..errors import InvalidRequest
+from .pending import WHY, Pending, Step, changing, named
+
+PARKED, REFUSED, LATE = "parked outbox message", "refused outbox message", "late outbox message"
+FOREIGN = "foreign outbox message"
+"""The state of a late message that another deployment published for another target."""
+_LATE_AFTER = timedelta(minutes=5)
+"""The age at which an unsent message is reported as late. Sending normally takes under a second.
+
+The app also queries periodically for unsent messages, and tries to send any that have reached this age.
+"""
+_NEVER_SENDABLE = (SendRefusal.TOO_LARGE, SendRefusal.UNSENDABLE)
+
+
+async def find(services: Services) -> list[Pending]:
+    """List the outbox messages that are overdue or parked (no longer retried).
+
+    Containers whose consumers no longer publish messages are searched too.
+    """
+    found: list[Stored] = []
+    for name in services.runtime.stores:
+        if services.topology.indexes(name, "/unsent/?"):
+            found += await services.queries(name).unsent(datetime.now(UTC) - _LATE_AFTER)
+            found += await services.queries(name).parked_outbox()
+    return [_pending(each, foreign_owner(services, each)) for each in found]
+
+
+async def oldest_unsent(services: Services) -> datetime | None:
+    """When this deployment's oldest unsent message was committed; None if all were sent."""
+    now = datetime.now(UTC)
+    found = [each for name in services.runtime.relays for each in await services.queries(name).unsent(now)]
+    own = [each for each in found if not foreign_owner(services, each)]
+    return min((datetime.fromtimestamp(each.body["unsent"], UTC) for each in own), default=None)
+
+
+def foreign_owner(services: Services, stored: Stored) -> Owner | None:
+    """Return a message's owner if a relay with the command's settings would skip the message."""
+    owner = Owner.of(stored.body)
+    relay = services.runtime.relays.get(stored.container)
+    return owner if relay and relay.is_foreign(str(field_of(stored.body, "destination")), owner) else None
+
+
+async def send(services: Services, name: str, audit: Audit | None) -> Pending:
+    """Make the app try again to send a parked or overdue outbox message.
+
+    An overdue message of another deployment loses its owner, so any deployment that uses the container may send it.
+    """
+    item, document = await _read(services, name, "message", "has been sent")
+    body = dict(document.body)
+    if "parked" in body:
+        write = _with_state(document, unsent=datetime.now(UTC).timestamp())
+    else:
+        # This deployment's own message keeps its owner. Otherwise another one could send it to the wrong target.
+        if foreign_owner(services, item.stored):
+            body.pop(OWNER, None)
+        write = Replace(document.id, body, document.etag)
+    if audit:
+        async with changing(services, audit, "send", item) as store:
+            await store.commit(item.partition, [write])
+    return item
+
+
+async def give_up(services: Services, name: str, audit: Audit | None) -> Pending:
+    """Stop retrying an outbox message (park it), so that the messages queued after it can be sent."""
+    item, document = await _read(services, name, "unsent", "is already parked: send or discard it")
+    if audit:
+        at = datetime.now(UTC).isoformat()
+        why = {"reason": SendRefusal.REFUSED.value, "description": f"Given up: {audit.why}", "at": at}
+        async with changing(services, audit, "give-up", item) as store:
+            await store.commit(item.partition, [_with_state(document, parked=document.body.get("refused", why))])
+    return item
+
+
+async def discard(services: Services, name: str, audit: Audit | None) -> Pending:
+    """Delete an outbox message that is parked (no longer retried). A copy is kept in the audit trail."""
+    item, document = await _read(services, name, "parked", "is not parked. Give it up first")
+    if audit:
+        async with changing(services, audit, "Discarded", item, original={"document": document.body}) as store:
+            await store.commit(item.partition, [Delete(document.id, document.etag)])
+    return item
+
+
+async def read(services: Services, name: str) -> tuple[Pending, dict[str, Any]]:
+    """Return a listed outbox message and its decoded content."""
+    item, document = await _read(services, name, "message", "has been sent")
+    return item, outbox_content(document.whole)
+
+
+async def _read(services: Services, name: str, state: str, otherwise: str) -> tuple[Pending, Document]:
+    item = named(await find(services), name, "outbox")
+    async with services.calling(Service.COSMOS):
+        document = await services.runtime.stores[item.stored.container].read(item.partition, item.stored.id)
+    if document is None or state not in document.body:
+        raise InvalidRequest(f"{name} {otherwise}.")
+    return item, document
+
+
+def _with_state(document: Document, **state: object) -> Replace:
+    body = {name: value for name, value in document.body.items() if name not in ("unsent", "parked", "refused")}
+    return Replace(document.id, body | state, document.etag)
+
+
+def _pending(stored: Stored, foreign: Owner | None) -> Pending:
+    body, name = stored.body, stored.id.removeprefix(OUTBOX_PREFIX)
+    refusal = body.get("parked") or body.get("refused")
+    state = PARKED if "parked" in body else REFUSED if refusal else FOREIGN if foreign else LATE
+    description = f"{refusal['reason']}: {refusal['description']}" if refusal else "Not sent yet."
+    if foreign:
+        description += f" Deployment {foreign.deployment} published it for {foreign.target}."
+    return Pending(
+        name=name,
+        owner=str(field_of(body, "destination")),
+        message_id=name,
+        partition=stored.partition,
+        since=datetime.fromisoformat(refusal["at"]) if refusal else datetime.fromtimestamp(body["unsent"], UTC),
+        state=state,
+        description=description,
+        next_step=_next_step(name, state, refusal),
+        stored=stored,
+    )
+
+
+def _next_step(name: str, state: str, refusal: Mapping[str, Any] | None) -> Step:
+    if state == FOREIGN:
+        advice = "Check that its deployment is running. Only if that is gone for good, let any other one send it."
+        return Step(advice, ("outbox", "send", name, *WHY))
+    if not refusal:
+        return Step("Check that the app is running and can reach the broker.", ("doctor",))
+    if state == REFUSED:
+        advice = "Fix the cause; the relay retries every minute. To release the messages behind it instead, give it up."
+        return Step(advice, ("outbox", "give-up", name, *WHY))
+    if refusal["reason"] in _NEVER_SENDABLE:
+        advice = "The broker cannot accept it. Read it and inform its receivers, and then discard it."
+        return Step(advice, ("outbox", "discard", name, *WHY), preparation=("outbox", "show", name, "--body"))
+    return Step("Fix the destination or the app's role.", ("outbox", "send", name, *WHY))

@@ -1,0 +1,142 @@
+"""Defines common code for listing and resolving stuck work, such as unsent messages or unfinished external calls."""
+
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
+from contextlib import asynccontextmanager
+from dataclasses import KW_ONLY, dataclass, field
+from datetime import datetime
+from typing import Any
+
+from ...app import Service
+from ...idempotency import CommitConflict, Store
+from ..audit.trail import Audit, Subject
+from ..database.cosmos_queries import Stored
+from ..environment.services import Services
+from ..errors import InvalidRequest, first_line
+from ..history.message_ids import require_one
+
+WHY = ("--why", "REASON")
+MAX_NAMES = 1_000
+"""The most items that one command changes."""
+
+
+@dataclass(frozen=True, slots=True)
+class Step:
+    """A suggested next step for an operator. The command line and the console each render it."""
+
+    advice: str
+    """What to do or check first. It names no option or button, and is true of one item or of several."""
+    arguments: tuple[str, ...]
+    """The command's arguments, without shell quoting. Words such as FILE, ID and REASON are placeholders.
+
+    If the command acts on an item, the third argument is the item's name.
+    """
+    otherwise: "Step | None" = None
+    """The step to take instead, if only the operator can tell which of the two applies."""
+    _: KW_ONLY
+    facts: str = ""
+    """What is true of this item only, such as its idempotency key."""
+    preparation: tuple[str, ...] = ()
+    """The arguments of a command that changes nothing, and provides what the step needs."""
+    takes_many: bool = False
+    """Whether one command may take this step for several items."""
+    present: str = ""
+    """The item's present state, if the cause that is stored with it no longer applies."""
+
+    @property
+    def text(self) -> str:
+        return f"{self.facts} {self.advice}".strip()
+
+
+def saving_body(command: str, name: str) -> tuple[str, ...]:
+    """Return the arguments that write a failed message's body to a file."""
+    return command, "show", name, "--save-body", "FILE"
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Pending:
+    """An item of stuck work that needs an operator.
+
+    It is an unfinished external call, an unsent outbox message, or a Service Bus session whose later messages are
+    rejected because an earlier one was.
+    """
+
+    name: str
+    """The name that operators pass to commands to select this item."""
+    owner: str
+    """The name of the consumer that the item belongs to or, for an outbox message, the name of its destination."""
+    message_id: str
+    partition: str
+    since: datetime
+    state: str
+    """A short label, such as `blocked session`."""
+    description: str
+    next_step: Step
+    stored: Stored = field(repr=False)
+    calls: Sequence[Mapping[str, Any]] = ()
+    """The external calls, such as payments, that the handler started for this message.
+
+    Each mapping has the keys `effect`, `state`, `idempotency_key`, `result`, `expected_result` and `detail`.
+    """
+
+
+type Change = Callable[[Services, str, Audit | None], Awaitable[Pending]]
+"""An operator action, such as unblocking a session. It takes the name of a `Pending` and returns its previous state.
+
+If the `Audit` argument is None, the call is a dry run: it checks the request and changes nothing.
+"""
+
+
+def named(items: Sequence[Pending], name: str, command: str) -> Pending:
+    """Return the item with this name. Raises `InvalidRequest` if there is none."""
+    return only([item for item in items if item.name == name][:1], name, command)
+
+
+def only(matches: Sequence[Pending], id: str, command: str) -> Pending:
+    """Return the item that `id` has matched. Raises `InvalidRequest` if there is none, or if there are several."""
+    require_one(id, [item.name for item in matches])
+    if not matches:
+        raise InvalidRequest(f"{id} was not found, or no longer needs attention. See the list.", (command, "list"))
+    return matches[0]
+
+
+async def change_each(
+    change: Change, services: Services, names: Sequence[str], audit: Audit | None
+) -> AsyncIterator[Pending]:
+    """Apply `change` to each named item, and yield its previous state. Nothing changes unless every name is valid."""
+    if len(names) > MAX_NAMES:
+        raise InvalidRequest(f"At most {MAX_NAMES:,} items can be changed at once, but {len(names):,} are named.")
+    if len(names) == 1:
+        yield await change(services, names[0], audit)
+        return
+    checked: dict[tuple[str, str, str], Pending] = {}
+    for name in names:
+        try:
+            item = await change(services, name, None)
+        except InvalidRequest as error:
+            raise InvalidRequest(f"Nothing was changed, because of {name}. {error.problem}", error.arguments) from error
+        checked[item.stored.container, item.partition, item.stored.id] = item
+    for item in checked.values():
+        yield await change(services, item.name, audit) if audit else item
+
+
+@asynccontextmanager
+async def changing(
+    services: Services,
+    audit: Audit,
+    action: str,
+    item: Pending,
+    parameters: Mapping[str, Any] | None = None,
+    original: Mapping[str, Any] | None = None,
+) -> AsyncIterator[Store]:
+    """Yield the store that holds `item` so that the caller can change it, and record that change in the audit trail.
+
+    Raises `InvalidRequest` if the item's document was updated concurrently.
+    """
+    subject = Subject(item.name, item.message_id, {item.partition}, original or {"document": item.stored.body})
+    async with audit.recording(action, [subject], parameters), services.calling(Service.COSMOS):
+        try:
+            yield services.runtime.stores[item.stored.container]
+        except (LookupError, CommitConflict) as conflict:
+            raise InvalidRequest(
+                f"Nothing was changed, because of a concurrent update: {first_line(conflict)}."
+            ) from conflict
