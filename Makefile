@@ -78,7 +78,7 @@ check: types lint
 	$(call check,unit tests,$(PYTEST) -n 2 $(UNIT_TESTS) --ignore-glob='*_slow.py')
 
 # JOBS is the number of pytest processes. It exceeds the two cores of a CI runner because many tests wait for I/O.
-# tests/scheduling.py distributes the test files among the processes.
+# tests/support/scheduling.py distributes the test files among the processes.
 test: $(PYTHON_READY) $(AZURITE_READY) $(KUSTO_READY) types lint $(TESTS_COMPILED)
 	$(call check,pytest,$(PYTEST) -n $(JOBS) $(addprefix --ignore=,$(SLOW_TESTS)))
 

@@ -12,7 +12,7 @@ import pytest
 from hypothesis import HealthCheck, settings
 from hypothesis.internal.conjecture import providers
 
-from .scheduling import GroupScheduling, rank
+from .support.scheduling import GroupScheduling, rank
 
 # Configure Hypothesis; its seed is in pyproject.toml. Inherit explicitly from the "default" profile, because Hypothesis
 # would otherwise inherit from its "ci" profile when the CI environment variable is set. The time limit per example is

@@ -9,7 +9,7 @@ import aiohttp
 
 from shared.idempotency import Delivery
 from shared.retail.orders import new_order_id
-from tests.http_requests import form
+from tests.support.http_requests import form
 
 from .desk import Desk
 

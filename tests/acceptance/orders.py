@@ -1,6 +1,6 @@
 """Helpers to place orders, and to count the documents written for an order and for the events that it publishes."""
 
-from tests.examples import place_order_body
+from tests.support.examples import place_order_body
 
 from .desk import Desk
 

@@ -7,7 +7,7 @@ import pytest
 import pytest_asyncio
 
 from local.stack import Stack
-from tests.examples import place_order_body
+from tests.support.examples import place_order_body
 from tests.support.waiting import eventually
 
 from .desk import Desk

@@ -19,8 +19,8 @@ from shared import wiring
 from shared.idempotency import Delivery, Processed
 from shared.stores.memory import MemoryStore
 from shared.transports.resubmission import as_first_sent
-from tests.examples import place_order_body
-from tests.terminal import Terminal
+from tests.support.examples import place_order_body
+from tests.support.terminal import Terminal
 
 from .desk import LOCK_SECONDS
 from .dying_operator import REMOVED_BEFORE_KILL

@@ -10,9 +10,9 @@ from shared.console.auth import Auth
 from shared.console.server import site
 from shared.operations.environment.services import Services
 from shared.operations.environment.target import Target
-from tests.browser import CHROMIUM, browser
-from tests.event_batches import movement_body
-from tests.examples import place_order_body
+from tests.support.browser import CHROMIUM, browser
+from tests.support.event_batches import movement_body
+from tests.support.examples import place_order_body
 
 from .orders import PROCESSED_ONCE, document_counts
 

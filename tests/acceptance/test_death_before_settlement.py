@@ -3,7 +3,7 @@
 from pathlib import Path
 
 from local.stack import Stack
-from tests.examples import place_order_body
+from tests.support.examples import place_order_body
 
 from .desk import Desk
 

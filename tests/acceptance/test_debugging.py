@@ -9,7 +9,7 @@ from pathlib import Path
 
 import psutil
 
-from tests.dap import Editor
+from tests.support.dap import Editor
 from tests.support.dev import run, running_dev
 from tests.support.waiting import wait_until
 

@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from tests.http_requests import form
+from tests.support.http_requests import form
 
 from .client import ONE_ORDER, Client
 

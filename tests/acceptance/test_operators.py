@@ -15,10 +15,10 @@ from shared.operations.errors import ServiceUnavailable
 from shared.operations.failed_messages.dead_letters import DeadLetters
 from shared.operations.failed_messages.model import FailedMessage, OpenMessage
 from shared.operations.status.report import SOURCES
-from tests import examples
-from tests.event_batches import movement_body
-from tests.examples import place_order_body
-from tests.terminal import Terminal
+from tests.support import examples
+from tests.support.event_batches import movement_body
+from tests.support.examples import place_order_body
+from tests.support.terminal import Terminal
 
 from .desk import Desk
 from .orders import PROCESSED_ONCE, document_counts, place

@@ -6,7 +6,7 @@ from datetime import timedelta
 import pytest
 from azure.servicebus import ServiceBusMessage
 
-from tests.examples import place_order_body, register_customer_body
+from tests.support.examples import place_order_body, register_customer_body
 
 from .desk import WINDOW_SECONDS
 from .orders import PROCESSED_ONCE, document_counts

@@ -8,7 +8,7 @@ from collections import Counter
 
 import pytest
 
-from tests.examples import register_customer_body
+from tests.support.examples import register_customer_body
 
 from .desk import WINDOW_SECONDS
 from .orders import PROCESSED_ONCE, SUBSCRIBER_DOCUMENTS, document_counts, is_written, place

@@ -19,7 +19,7 @@ from local.stack import Stack
 from local.stack.launcher import ROOT
 from shared.idempotency import OutboxMessage
 from shared.retail.events import CUSTOMER_EVENTS
-from tests.clock import ManualClock
+from tests.support.clock import ManualClock
 
 from .cable import Cable, proxied
 from .desk import Desk

@@ -11,8 +11,8 @@ import pytest
 from azure.storage.blob.aio import BlobServiceClient
 
 from local.stack.launcher import ROOT
-from tests.captured import captured
-from tests.event_batches import Sent, movement
+from tests.support.captured import captured
+from tests.support.event_batches import Sent, movement
 
 from .desk import Desk
 from .movements import expected_level, level

@@ -25,8 +25,8 @@ from shared.operations.environment.services import Services
 from shared.operations.environment.target import Target
 from shared.operations.failed_messages.remedies import REMEDIES
 from shared.operations.status.checkpoints import readings
-from tests.hotel import app, booking
-from tests.terminal import Terminal, side_by_side, with_reason
+from tests.support.hotel import app, booking
+from tests.support.terminal import Terminal, side_by_side, with_reason
 
 CONSUMERS = declarations_of(app).consumers
 EXPIRED, EXHAUSTED = "TTLExpiredException", "MaxDeliveryCountExceeded"
@@ -165,7 +165,7 @@ def test_the_table_has_every_reason_and_every_trigger():
 @pytest.fixture
 async def incident(tmp_path):
     (topology := tmp_path / "topology.json").write_text(json.dumps(declarations_of(app).topology.to_json()))
-    (tmp_path / "function_app.py").write_text("from tests.hotel import app\n")
+    (tmp_path / "function_app.py").write_text("from tests.support.hotel import app\n")
     (tmp_path / "host.json").write_text((ROOT / "host.json").read_text())
     async with (
         Stack.running(host=False, azurite=True, topology=topology, logs=tmp_path) as stack,

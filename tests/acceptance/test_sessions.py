@@ -6,7 +6,7 @@ import pytest
 
 from local.host.host import FunctionsHost
 from local.stack.launcher import ROOT
-from tests.examples import place_order_body
+from tests.support.examples import place_order_body
 
 from .desk import Desk
 

@@ -14,7 +14,7 @@ from local.stack.azurite import start_azurite
 from local.stack.launcher import Launcher
 from tests.distribution.terminal import Terminal
 from tests.docs.pages import ROOT
-from tests.table_proxy import table_proxy
+from tests.support.table_proxy import table_proxy
 
 from .loyalty import PURCHASES, TENANTS, running, write_app
 

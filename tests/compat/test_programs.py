@@ -28,7 +28,7 @@ from shared.transports import http_resource, service_bus
 from tests.compat.program import INBOX, deliver, event, nothing, text, word
 from tests.compat.recorded import RELEASES, ROOT, blocks_of, files_of, files_under
 from tests.docs.pages import importable
-from tests.examples import ORDER_EVENTS, ORDER_ID, delivery, order_placed, service_bus_message
+from tests.support.examples import ORDER_EVENTS, ORDER_ID, delivery, order_placed, service_bus_message
 
 CORE = {name: getattr(lib, name) for name in lib.__all__}
 

@@ -23,7 +23,7 @@ from shared.operations.failed_messages.model import Selection
 from shared.operations.failed_messages.parked import ParkedEvents
 from shared.operations.status.traffic import Traffic
 from shared.operations.text import shell_words
-from tests.hotel import booking
+from tests.support.hotel import booking
 
 HOSTILE = "<script>alert(1)</script>\"'&/placed"
 BODY = b'{"personal":\r\n "secret"}'

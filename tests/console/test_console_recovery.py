@@ -14,8 +14,8 @@ from shared.console.server import serving, site
 from shared.idempotency import Processed, Rejected
 from shared.operations.errors import ServiceUnavailable
 from shared.operations.failed_messages.dead_letters import DeadLetters
-from tests.browser import CHROMIUM, browser
-from tests.hotel import booking
+from tests.support.browser import CHROMIUM, browser
+from tests.support.hotel import booking
 
 
 class Console:

@@ -6,8 +6,8 @@ import re
 import pytest
 
 from tests.console.test_console_recovery import console  # noqa: F401
-from tests.hotel import booking
-from tests.operations.test_history import reject
+from tests.operations.history.test_history import reject
+from tests.support.hotel import booking
 
 
 def prose_of(page):

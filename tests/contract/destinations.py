@@ -28,7 +28,7 @@ from shared.relay.namespace import KeyedNamespace, Namespace
 from shared.relay.sender import Sender
 from shared.transports.event_batch import arrivals_in
 from shared.transports.service_bus import deliveries
-from tests.outgoing import outgoing
+from tests.support.outgoing import outgoing
 
 from .azure_services import PREFIX, AzureServices, Place
 from .closing import closing

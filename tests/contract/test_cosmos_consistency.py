@@ -33,8 +33,8 @@ from shared.stores.cosmos import CosmosStore
 from shared.stores.cosmos_account import Account, open_client, open_container
 from shared.stores.cosmos_session import Session
 from shared.transports.http_resource import HttpResource, get, put
-from tests.counter import Bench, delivery, kinds, many, parse
-from tests.relaying import IN_LINE
+from tests.support.counter import Bench, delivery, kinds, many, parse
+from tests.support.relaying import IN_LINE
 
 pytestmark = pytest.mark.asyncio(loop_scope="package")
 

@@ -21,8 +21,8 @@ from shared.idempotency import (
     TransientFailure,
     Upsert,
 )
-from tests.clock import ManualClock
-from tests.counter import DAY, add, delivery, open_entity, parse
+from tests.support.clock import ManualClock
+from tests.support.counter import DAY, add, delivery, open_entity, parse
 
 from . import assumes
 from .conftest import Database, Subject

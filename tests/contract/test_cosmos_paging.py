@@ -9,7 +9,7 @@ from azure.cosmos import PartitionKey
 from local.cosmos.faults import Fault
 from shared.idempotency import Create, TransientFailure
 from shared.stores.cosmos_paging import Query
-from tests.clock import ManualClock
+from tests.support.clock import ManualClock
 
 pytestmark = pytest.mark.asyncio(loop_scope="package")
 

@@ -30,7 +30,7 @@ from shared.parking.reading import ParkedRows
 from shared.parking.rows import row_of
 from shared.parking.storage_account import Clients, KeyedAccount, connect
 from shared.parking.table import TableParkingLot
-from tests import parked
+from tests.support import parked
 
 UNREACHABLE = "http://127.0.0.1:1/devstoreaccount1"
 """An endpoint at which nothing listens."""

@@ -16,7 +16,7 @@ from shared.relay.event_hubs import EventHubs
 from shared.relay.namespace import KeyedNamespace, KeylessNamespace
 from shared.relay.sender import Sender, SendingRefused
 from shared.relay.service_bus import ServiceBus
-from tests.outgoing import outgoing
+from tests.support.outgoing import outgoing
 
 from .refusing_broker import Responder, accepts, ends_the_link, never_responds, refusing, rejects
 

@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 from shared.idempotency import Duplicate, EntityAsMarker, Processed
-from tests.counter import Bench, delivery, many
+from tests.support.counter import Bench, delivery, many
 
 from . import assumes
 

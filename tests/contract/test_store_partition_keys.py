@@ -14,7 +14,7 @@ from shared.stores.errors import PartitionFull
 from shared.stores.late import LateStore
 from shared.stores.memory import MemoryStore
 from shared.stores.table import TableStore
-from tests.counter import Bench, delivery, kinds, open_entity, spread
+from tests.support.counter import Bench, delivery, kinds, open_entity, spread
 
 pytestmark = pytest.mark.asyncio(loop_scope="package")
 

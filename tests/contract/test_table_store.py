@@ -24,8 +24,8 @@ from shared.idempotency import (
 )
 from shared.stores.table_purge import purge
 from shared.stores.table_rows import LIMITS, properties_of
-from tests.counter import Bench, delivery, kinds
-from tests.table_proxy import table_proxy
+from tests.support.counter import Bench, delivery, kinds
+from tests.support.table_proxy import table_proxy
 
 from . import assumes
 from .conftest import new_table

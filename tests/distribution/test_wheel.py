@@ -16,8 +16,8 @@ from packaging.requirements import Requirement
 from packaging.utils import canonicalize_name
 
 from local.cosmos import Cosmos
-from tests.examples import LOCK_TOKEN
-from tests.settlement_service import serving
+from tests.support.examples import LOCK_TOKEN
+from tests.support.settlement_service import serving
 
 from .conftest import APPS, ROOT, build, run
 
@@ -116,12 +116,12 @@ def test_base_install_needs_only_the_standard_library(python: Path, tmp_path: Pa
 
 
 async def invoke(python: Path, app: Path, function: str, *arguments: str, **settings: str) -> dict[str, Any]:
-    """Invoke a function in Microsoft's Python worker, and return the JSON that `tests.run_in_worker` prints.
+    """Invoke a function in Microsoft's Python worker, and return the JSON that `tests.support.run_in_worker` prints.
 
     The worker can import the installed wheel and the Azure SDKs.
     """
     worker = await asyncio.create_subprocess_exec(
-        *(python, "-m", "tests.run_in_worker", "--invoke", function, *arguments),
+        *(python, "-m", "tests.support.run_in_worker", "--invoke", function, *arguments),
         cwd=app,
         env={"PATH": os.environ["PATH"], "PYTHONPATH": f"{ROOT}:{sysconfig.get_path('purelib')}"} | settings,
         stdout=asyncio.subprocess.PIPE,
@@ -141,7 +141,7 @@ async def test_rejected_message_is_never_completed_by_an_auto_completing_trigger
     """
     (tmp_path / "function_app.py").write_text(APP + SETTLING)
     # Link the installed package into the app's folder, so that the app imports it instead of the checkout. The checkout
-    # is on the path only for `tests.run_in_worker`.
+    # is on the path only for `tests.support.run_in_worker`.
     (tmp_path / installed.name).symlink_to(installed)
     async with Cosmos.serving(topology=ROOT / "topology.json") as cosmos, serving() as service:
         host, port = service.address.split(":")

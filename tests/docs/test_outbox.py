@@ -6,8 +6,8 @@ from datetime import timedelta
 from shared.app import Adapters, Runtime
 from shared.stores.memory import MemoryStore
 from shared.testing import Harness, verify
-from tests.counter import delivery
-from tests.relaying import ScriptedSender, background
+from tests.support.counter import delivery
+from tests.support.relaying import ScriptedSender, background
 
 from .pages import load
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.counter import Bench, entity_bench
+from tests.support.counter import Bench, entity_bench
 
 
 @pytest.fixture(params=[Bench, entity_bench], ids=["inbox marker", "entity as marker"])

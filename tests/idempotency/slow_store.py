@@ -3,8 +3,8 @@
 import asyncio
 from collections import Counter
 
-from tests.counter import Bench
-from tests.effect_bench import LoopClock
+from tests.support.counter import Bench
+from tests.support.effect_bench import LoopClock
 
 LATENCY = 0.005
 

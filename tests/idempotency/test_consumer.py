@@ -12,7 +12,7 @@ from shared.idempotency import (
     Rejected,
     TransientFailure,
 )
-from tests.counter import DAY, FIVE, add, delivery
+from tests.support.counter import DAY, FIVE, add, delivery
 
 
 async def test_a_first_delivery_costs_one_round_trip(bench):

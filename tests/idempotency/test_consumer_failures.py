@@ -17,7 +17,7 @@ from shared.idempotency import (
     TransientFailure,
     Upsert,
 )
-from tests.counter import DAY, FIVE, add, delivery
+from tests.support.counter import DAY, FIVE, add, delivery
 
 
 async def test_an_answer_lost_after_the_commit_is_recognised_as_our_own(bench):

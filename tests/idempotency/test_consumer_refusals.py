@@ -15,7 +15,7 @@ from shared.idempotency import (
     Stale,
     Superseded,
 )
-from tests.counter import FIVE, add, delivery, entity_bench, open_entity
+from tests.support.counter import FIVE, add, delivery, entity_bench, open_entity
 
 
 @pytest.mark.parametrize("message_id", [None, "", "None", "null", "00000000-0000-0000-0000-000000000000"])

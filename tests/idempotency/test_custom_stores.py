@@ -4,7 +4,7 @@ import pytest
 
 from shared.idempotency import Duplicate, LatestStateConsumer, Processed, Stale, State, Store, UnitOfWork
 from shared.stores.late import LateStore
-from tests.counter import Bench, add, delivery, kinds, many, parse
+from tests.support.counter import Bench, add, delivery, kinds, many, parse
 
 
 @pytest.fixture

@@ -17,7 +17,7 @@ from shared.idempotency import (
     TransientFailure,
 )
 from shared.idempotency.markers.marker import SCHEMA, Marker
-from tests.counter import Bench, add, delivery, entity_bench, kinds
+from tests.support.counter import Bench, add, delivery, entity_bench, kinds
 
 UNUSABLE = [None, "", "\ud800", 7, 1.5, True, [], {}]
 

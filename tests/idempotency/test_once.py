@@ -26,8 +26,8 @@ from shared.idempotency.errors import Contended
 from shared.idempotency.once import NO_FINGERPRINT, Once, Run
 from shared.stores.memory import MemoryStore
 from shared.testing.fakes.loop import Loop, VirtualClock
-from tests.faulty_store import FaultyStore
-from tests.listening import Listener
+from tests.support.faulty_store import FaultyStore
+from tests.support.listening import Listener
 
 KEY = DeduplicationKey.of("mail", "once", "invoice-1")
 OUTAGE = TransientFailure("The store is down.")

@@ -1,4 +1,4 @@
-"""Provides the `hotel` fixture, which runs the test app in tests/hotel.py without a Functions host.
+"""Provides the `hotel` fixture, which runs the test app in tests/support/hotel.py without a Functions host.
 
 Local Service Bus and Cosmos DB servers run in the test process. All tests share one Azurite.
 """
@@ -24,8 +24,8 @@ from shared.operations.environment.target import Target
 from shared.operations.failed_messages.model import Selection
 from shared.operations.failed_messages.parked import ParkedEvents
 from shared.transports.parking import ParkedEvent, Position
-from tests.hotel import app
-from tests.terminal import Terminal
+from tests.support.hotel import app
+from tests.support.terminal import Terminal
 
 TIME_TO_LIVE = declarations_of(app).topology.queue("bookings").default_message_time_to_live
 
@@ -91,7 +91,7 @@ async def azurite(tmp_path_factory):
 @pytest_asyncio.fixture
 async def hotel(azurite, tmp_path, request):
     """Run the hotel test app on local services. To run another app, set `APP = "module:name"` in the test module."""
-    name = getattr(request.module, "APP", "tests.hotel:app")
+    name = getattr(request.module, "APP", "tests.support.hotel:app")
     declarations = declarations_of(resolve_name(name))
     (topology := tmp_path / "topology.json").write_text(json.dumps(declarations.topology.to_json()))
     async with TableServiceClient.from_connection_string(azurite) as tables:

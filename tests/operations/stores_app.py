@@ -1,4 +1,4 @@
-"""Defines a test app that runs the handler from tests/hotel.py with each kind of partition key and on Table storage."""
+"""Defines a test app that runs the hotel's handler with each kind of partition key and on Table storage."""
 
 import json
 from datetime import timedelta
@@ -6,7 +6,7 @@ from datetime import timedelta
 from pydantic import BaseModel
 
 from shared.app import IdempotentApp, Topology
-from tests.hotel import COMMON, book
+from tests.support.hotel import COMMON, book
 
 KEYS = {
     "nested": ("/hotel/code", lambda room: f"eu:{room}"),

@@ -13,8 +13,8 @@ from click.shell_completion import BashComplete
 from shared.cli.group import COMMANDS, group
 from shared.cli.main import main
 from shared.operations.text import shell_words
-from tests.hotel import booking
-from tests.terminal import run, with_reason
+from tests.support.hotel import booking
+from tests.support.terminal import run, with_reason
 
 ODD = "order:new:7 [/bold] $(echo x) it's \x1b[31m\u202e\n"
 

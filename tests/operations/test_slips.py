@@ -5,10 +5,10 @@ import shlex
 import pytest
 from azure.servicebus import ServiceBusMessage
 
-from tests.hotel import booking
-from tests.terminal import WHY, run
+from tests.support.hotel import booking
+from tests.support.terminal import WHY, run
 
-from .test_exported_connections import APP_OPTION, clean_shell, write_settings  # noqa: F401
+from .environment.test_exported_connections import APP_OPTION, clean_shell, write_settings  # noqa: F401
 
 
 @pytest.mark.parametrize(

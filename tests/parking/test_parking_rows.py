@@ -16,7 +16,7 @@ from hypothesis import strategies as st
 from shared.idempotency import Delivery, Reason
 from shared.parking.rows import MAX_BODY_BYTES, MAX_MESSAGE_CHARACTERS, row_of
 from shared.transports.parking import ParkedEvent, Position
-from tests import parked
+from tests.support import parked
 
 FORBIDDEN = set("/\\#?%") | {chr(code) for code in (*range(0x20), *range(0x7F, 0xA0))}
 

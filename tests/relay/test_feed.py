@@ -16,7 +16,7 @@ from azure.functions.meta import Datum
 from shared.idempotency import TransientFailure, Unsent
 from shared.relay import feed
 from shared.relay.relay import OutboxRelay
-from tests.relaying import RelayBench, down
+from tests.support.relaying import RelayBench, down
 
 
 @pytest.fixture

@@ -5,8 +5,8 @@ from itertools import repeat
 import pytest
 
 from shared.idempotency import Doubtful, OutboxSent, RelayRetrying, TransientFailure
-from tests.faulty_store import FaultyStore
-from tests.relaying import RelayBench, down
+from tests.support.faulty_store import FaultyStore
+from tests.support.relaying import RelayBench, down
 
 
 @pytest.fixture

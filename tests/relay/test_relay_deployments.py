@@ -18,7 +18,7 @@ from shared.idempotency import (
 )
 from shared.idempotency.diagnostics.mistakes import warn_once
 from shared.relay.sender import SendingRefused
-from tests.relaying import RelayBench, ScriptedSender, background, down, unsent_in
+from tests.support.relaying import RelayBench, ScriptedSender, background, down, unsent_in
 
 REFUSAL = SendingRefused(SendRefusal.TOO_LARGE, "300,000 bytes")
 PRODUCTION = {

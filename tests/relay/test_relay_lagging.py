@@ -8,8 +8,8 @@ import pytest
 from shared.idempotency import Delete, SendRefusal, TransientFailure, Upsert
 from shared.relay.outlet import Outlet
 from shared.relay.sender import SendingRefused
-from tests.faulty_store import FaultyStore
-from tests.relaying import EVENTS, IN_LINE, RelayBench, down
+from tests.support.faulty_store import FaultyStore
+from tests.support.relaying import EVENTS, IN_LINE, RelayBench, down
 
 
 class Lagging(FaultyStore):

@@ -7,8 +7,8 @@ import pytest
 
 from shared.idempotency import OutboxMessage, SendRefusal, TransientFailure
 from shared.relay.sender import SendingRefused
-from tests.counter import Bench, delivery
-from tests.relaying import EVENTS, RelayBench, down
+from tests.support.counter import Bench, delivery
+from tests.support.relaying import EVENTS, RelayBench, down
 
 REFUSAL = SendingRefused(SendRefusal.TOO_LARGE, "300,000 bytes")
 

@@ -10,7 +10,7 @@ import pytest
 
 from shared.idempotency import OutboxParked, SendRefusal, Unsent
 from shared.relay.sender import SendingRefused
-from tests.relaying import RelayBench
+from tests.support.relaying import RelayBench
 
 TOO_LARGE = SendingRefused(SendRefusal.TOO_LARGE, "300,000 bytes")
 

@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 from shared.idempotency import OutboxSent, OutboxWaiting, TransientFailure
-from tests.relaying import RelayBench, down
+from tests.support.relaying import RelayBench, down
 
 
 @pytest.fixture

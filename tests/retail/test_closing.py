@@ -12,9 +12,9 @@ from shared.retail.closing import Days, WarehouseDay, summary_id, warehouse_of
 from shared.retail.stock import StockMovement, record_movement
 from shared.stores.memory import MemoryStore
 from shared.transports.timer import CatchUpConsumer, catch_up
-from tests.clock import ManualClock
-from tests.counter import Bench, delivery
-from tests.event_batches import movement_body
+from tests.support.clock import ManualClock
+from tests.support.counter import Bench, delivery
+from tests.support.event_batches import movement_body
 
 
 class Shop:

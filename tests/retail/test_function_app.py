@@ -18,8 +18,8 @@ from shared.transports.service_bus import QueueConsumer, SubscriptionConsumer
 from shared.transports.timer import CatchUpConsumer
 from shared.transports.webhooks import WebhookConsumer
 from shared.wiring import app
-from tests.child_process import report_of
-from tests.settlement_service import serving
+from tests.support.child_process import report_of
+from tests.support.settlement_service import serving
 
 ROOT = Path(__file__).parents[2]
 CONSUMERS = app().consumers
@@ -30,8 +30,8 @@ TOPOLOGY = json.loads((ROOT / "topology.json").read_text())
 
 
 async def worker(*arguments: str) -> Any:
-    """Run `tests.run_in_worker` in a process without app settings, and return its parsed JSON output."""
-    return await report_of("tests.run_in_worker", *arguments)
+    """Run `tests.support.run_in_worker` in a process without app settings, and return its parsed JSON output."""
+    return await report_of("tests.support.run_in_worker", *arguments)
 
 
 @pytest.fixture(scope="module")

@@ -13,8 +13,8 @@ from shared.idempotency import Malformed
 from shared.retail.messages import Exact, Message
 from shared.retail.orders import PlaceOrder
 from shared.retail.stock import StockMovement
-from tests import examples
-from tests.event_batches import movement_body, movement_members
+from tests.support import examples
+from tests.support.event_batches import movement_body, movement_members
 
 digits = st.text("0123456789", min_size=1, max_size=40)
 exponents = st.integers(-(10**30), 10**30) | st.integers(-50, 50)

@@ -1,7 +1,7 @@
 import json
 
 from shared import openapi
-from tests.http_requests import form
+from tests.support.http_requests import form
 
 
 def test_references_resolve_and_required_fields_match_a_real_request() -> None:

@@ -33,7 +33,7 @@ from shared.retail.events import OrderPlaced, order_of
 from shared.retail.payment_client import HttpPayments
 from shared.retail.payments import CHARGE, Receipt, Till
 from shared.stores.memory import MemoryStore
-from tests import examples
+from tests.support import examples
 
 TRACE = "00-" + "a" * 32 + "-" + "b" * 16 + "-01"
 MOMENT = datetime(2026, 1, 31, 12, tzinfo=UTC)

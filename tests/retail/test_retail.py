@@ -20,7 +20,7 @@ from shared.retail.customers import RegisterCustomer, customer_id_of, register_c
 from shared.retail.events import CUSTOMER_EVENTS, ORDER_EVENTS
 from shared.retail.orders import PlaceOrder, order_id_of, place_order
 from shared.stores.memory import MemoryStore
-from tests import examples
+from tests.support import examples
 
 
 def work(partition: str = examples.ORDER_ID) -> UnitOfWork:

@@ -3,8 +3,8 @@
 import pytest
 
 from shared.settings import Settings, SettingsError
-from tests.app.test_settings import CONNECTION, STORAGE, clients
-from tests.examples import SERVICES
+from tests.app.configuration.test_settings import CONNECTION, STORAGE, clients
+from tests.support.examples import SERVICES
 
 
 @pytest.mark.parametrize("url", ["https://payments.example.com/v1", "http://127.0.0.1:8088", "https://a.example/"])

@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 from shared.idempotency import Create, Delivery, IdentityMismatch, Malformed, NoStableKey, Replace, UnitOfWork
 from shared.retail.stock import LEVEL_ID, StockMovement, record_movement, sku_of
 from shared.stores.memory import MemoryStore
-from tests.event_batches import movement_body, movement_members
+from tests.support.event_batches import movement_body, movement_members
 
 
 def delivery(body: bytes | None = None, **changes: Any) -> Delivery:

@@ -4,8 +4,8 @@ from datetime import UTC, datetime
 
 from function_app import app
 from shared.testing import Message, Tick, verify
-from tests.event_batches import movement_members
-from tests.examples import ORDER_ID, place_order_members
+from tests.support.event_batches import movement_members
+from tests.support.examples import ORDER_ID, place_order_members
 
 RECEIPT = {"chargeId": "ch-1", "isTaken": True}
 

@@ -24,8 +24,8 @@ from shared.transports.service_bus import QueueConsumer, SubscriptionConsumer
 from shared.transports.timer import CatchUpConsumer
 from shared.transports.webhooks import WebhookConsumer
 from shared.wiring import TOPOLOGY, App, by_name
-from tests import examples
-from tests.event_batches import Sent, batch, context, movement
+from tests.support import examples
+from tests.support.event_batches import Sent, batch, context, movement
 
 TOPOLOGY_FILE = Path(__file__).parents[2] / "topology.json"
 NO_STORAGE = (

@@ -15,9 +15,9 @@ from shared.idempotency import (
 )
 from shared.stores.late import LateStore
 from shared.stores.memory import MemoryStore
-from tests import examples
-from tests.clock import ManualClock
-from tests.handlers import PlaceOrder, order_id_of, place_order
+from tests.support import examples
+from tests.support.clock import ManualClock
+from tests.support.handlers import PlaceOrder, order_id_of, place_order
 
 
 class Opening:

@@ -4,7 +4,7 @@ from types import SimpleNamespace
 
 from shared.idempotency import Event, StoreCall
 from shared.stores.cosmos_round_trips import RoundTrips
-from tests.clock import ManualClock
+from tests.support.clock import ManualClock
 
 
 def response(status: int, charge: str) -> SimpleNamespace:

@@ -27,8 +27,8 @@ from shared.idempotency import (
     TransientFailure,
 )
 from shared.telemetry.bounded import bounded_id, bounded_text
-from tests import examples
-from tests.listening import Listener, ended, everything, refused, retrying, sent, settlement_failed
+from tests.support import examples
+from tests.support.listening import Listener, ended, everything, refused, retrying, sent, settlement_failed
 
 LONG = "4111" * 50_000
 _STANDARD_FIELDS = set(vars(logging.makeLogRecord({}))) | {"message"}

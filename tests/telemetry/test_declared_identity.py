@@ -3,8 +3,8 @@
 import logging
 
 from shared.idempotency import Processed, TransientFailure
-from tests.counter import Bench, delivery, parse
-from tests.listening import Listener
+from tests.support.counter import Bench, delivery, parse
+from tests.support.listening import Listener
 
 
 async def test_a_retry_and_the_outcome_are_logged_with_the_declared_identity(caplog):

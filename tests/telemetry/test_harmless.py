@@ -18,9 +18,9 @@ from opentelemetry.sdk.trace.export import BatchSpanProcessor, SpanExporter
 from shared.idempotency import Duplicate, IdempotentConsumer, InboxMarker, Processed, RetentionWindow
 from shared.stores.memory import MemoryStore
 from shared.telemetry import Telemetry
-from tests import examples
-from tests.handlers import PlaceOrder, order_id_of, place_order
-from tests.listening import Listener, everything
+from tests.support import examples
+from tests.support.handlers import PlaceOrder, order_id_of, place_order
+from tests.support.listening import Listener, everything
 
 
 class Broken:

@@ -9,10 +9,10 @@ from typing import Any
 import pytest
 
 from local.cosmos import Cosmos
-from tests.child_process import report_of
-from tests.examples import SERVICES
-from tests.settlement_service import serving
-from tests.telemetry_in_worker import HOST_TRACEPARENT, INVOCATIONS, PRODUCERS
+from tests.support.child_process import report_of
+from tests.support.examples import SERVICES
+from tests.support.settlement_service import serving
+from tests.support.telemetry_in_worker import HOST_TRACEPARENT, INVOCATIONS, PRODUCERS
 
 ROOT = Path(__file__).parents[2]
 _NO_STORAGE = (
@@ -23,7 +23,7 @@ _MESSAGE, _COPY, _KEYLESS, _BATCH, _FAILED_BATCH = range(len(INVOCATIONS))
 
 
 async def run() -> dict[str, Any]:
-    """Run `tests.telemetry_in_worker` against local services and return its report."""
+    """Run `tests.support.telemetry_in_worker` against local services and return its report."""
     async with Cosmos.serving(topology=ROOT / "topology.json") as cosmos, serving() as service:
         service.locked = AlwaysLocked()
         host, port = service.address.split(":")
@@ -35,7 +35,7 @@ async def run() -> dict[str, Any]:
             **SERVICES,
         }
         arguments = ("--host", host, "--port", port)
-        return dict(await report_of("tests.telemetry_in_worker", *arguments, settings=settings))
+        return dict(await report_of("tests.support.telemetry_in_worker", *arguments, settings=settings))
 
 
 class AlwaysLocked(set[str]):

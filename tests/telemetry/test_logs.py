@@ -12,8 +12,8 @@ import pytest
 
 from shared import telemetry
 from shared.idempotency import Duplicate, Event, Processed, Reason, Rejected, SendRefusal
-from tests import examples
-from tests.listening import (
+from tests.support import examples
+from tests.support.listening import (
     ATTEMPT_ID,
     KEY,
     NOON,

@@ -6,8 +6,8 @@ from datetime import timedelta
 import pytest
 
 from shared.idempotency import Busy, Doubtful, Duplicate, Outcome, Processed, Reason, Rejected, SendRefusal, Stale
-from tests import examples
-from tests.listening import (
+from tests.support import examples
+from tests.support.listening import (
     NOON,
     Listener,
     Point,

@@ -26,8 +26,8 @@ from shared.operations.audit.log import log
 from shared.stores.errors import PartitionFull
 from shared.telemetry.ends import End, cause_of, fault_in, those_behind, waits_for
 from shared.transports.observation import Observe
-from tests import examples
-from tests.listening import (
+from tests.support import examples
+from tests.support.listening import (
     KEY,
     OUTBOX_ID,
     Listener,

@@ -10,8 +10,8 @@ from shared.operations.dev.tracebacks import read_tracebacks
 from shared.operations.environment.target import Target
 from shared.operations.failed_messages.model import FailedMessage
 from shared.telemetry import tracebacks
-from tests import examples
-from tests.listening import NOON, Listener, ended, raised, retrying
+from tests.support import examples
+from tests.support.listening import NOON, Listener, ended, raised, retrying
 
 
 @pytest.mark.parametrize("is_on", [False, True])

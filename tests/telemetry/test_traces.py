@@ -10,8 +10,8 @@ from opentelemetry.trace import SpanKind, StatusCode
 
 from shared.idempotency import Delivery, Processed, Property, Reason, Rejected, TransientFailure
 from shared.telemetry import Telemetry
-from tests import examples
-from tests.listening import ATTEMPT_ID, KEY, NOON, Listener, effect_done, ended, store_call, unsent
+from tests.support import examples
+from tests.support.listening import ATTEMPT_ID, KEY, NOON, Listener, effect_done, ended, store_call, unsent
 
 _TRACE, _SPAN = "4bf92f3577b34da6a3ce929d0e0e4736", "00f067aa0ba902b7"
 _PARENT = f"00-{_TRACE}-{_SPAN}-01"

@@ -13,8 +13,8 @@ from opentelemetry.sdk.trace.sampling import ALWAYS_OFF
 
 from shared.idempotency import Duplicate, Processed, Reason, Rejected, StoreCall
 from shared.telemetry import Telemetry
-from tests import examples
-from tests.listening import KEY, NOON, Listener, ended
+from tests.support import examples
+from tests.support.listening import KEY, NOON, Listener, ended
 
 COPY, MALFORMED = Duplicate(None, NOON), Rejected(Reason.MALFORMED, "Invalid JSON.")
 

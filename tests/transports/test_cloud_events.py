@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 from shared.idempotency import DeduplicationKey, Delivery, Fingerprint, NoStableKey
 from shared.transports import service_bus
 from shared.transports.cloud_events import events_in
-from tests import examples
+from tests.support import examples
 
 BINARY = {"specversion": "1.0", "id": "1001/placed", "source": "/shop", "type": "order.placed"}
 

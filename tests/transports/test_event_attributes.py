@@ -12,7 +12,7 @@ from shared.parking.rows import row_of
 from shared.testing import Harness
 from shared.transports.cloud_events import deliveries_in, in_binary, with_attributes
 from shared.transports.parking import ParkedEvent, Position
-from tests.receiver import STRUCTURED, encoded, event
+from tests.support.receiver import STRUCTURED, encoded, event
 
 TIME = "2026-01-31T12:00:00Z"
 EXTRA = {"subject": "jobs/7", "time": TIME, "tenant": "t 1", "sequence": 12, "sampled": True, "note": ""}

@@ -11,8 +11,8 @@ from hypothesis import strategies as st
 
 from shared.transports.event_batch import Arrival, MetadataMismatch, arrivals_in
 from shared.transports.parking import Position
-from tests import examples
-from tests.event_batches import FIRST, HUB, PARTITION, Sent, batch, movement
+from tests.support import examples
+from tests.support.event_batches import FIRST, HUB, PARTITION, Sent, batch, movement
 
 MAX_BODY_BYTES = 100_000
 

@@ -16,8 +16,8 @@ from shared.operations.replay.capture import CaptureReader
 from shared.operations.replay.inputs import reader_of
 from shared.testing import Harness
 from shared.transports.resubmission import CONSUMER, LEGACY
-from tests.captured import PATH, captured
-from tests.event_batches import Sent
+from tests.support.captured import PATH, captured
+from tests.support.event_batches import Sent
 
 
 def grid(id):

@@ -26,9 +26,9 @@ from shared.idempotency import (
 from shared.transports import http_answers
 from shared.transports.http import caller_of, key_in, response_to
 from shared.transports.http_answers import created
-from tests.handlers import OrderForm
-from tests.http_requests import KEY, form, problem_in, request
-from tests.http_shop import Shop
+from tests.support.handlers import OrderForm
+from tests.support.http_requests import KEY, form, problem_in, request
+from tests.support.http_shop import Shop
 
 
 async def test_a_retry_gets_the_first_response() -> None:

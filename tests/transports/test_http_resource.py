@@ -8,9 +8,9 @@ import azure.functions as func
 import pytest
 
 from shared.idempotency import Duplicate, TransientFailure
-from tests import examples
-from tests.http_requests import problem_in, request
-from tests.http_shop import Shop
+from tests.support import examples
+from tests.support.http_requests import problem_in, request
+from tests.support.http_shop import Shop
 
 ADA: dict[str, Any] = {"name": "Ada", "email": "ada@example.org", "registeredAt": "2026-01-31T12:00:00+00:00"}
 

@@ -28,12 +28,12 @@ from shared.relay.sender import SendingRefused
 from shared.stores.memory import MemoryStore
 from shared.transports import event_hubs, service_bus
 from shared.transports.parking import ParkedEvent
-from tests import examples
-from tests.clock import ManualClock
-from tests.event_batches import HUB, Sent, batch, context, movement
-from tests.handlers import PlaceOrder, StockMovement, order_id_of, place_order, record_movement, sku_of
-from tests.listening import unsent_members
-from tests.settlement_service import client_of, serving
+from tests.support import examples
+from tests.support.clock import ManualClock
+from tests.support.event_batches import HUB, Sent, batch, context, movement
+from tests.support.handlers import PlaceOrder, StockMovement, order_id_of, place_order, record_movement, sku_of
+from tests.support.listening import unsent_members
+from tests.support.settlement_service import client_of, serving
 
 
 class Recorder:

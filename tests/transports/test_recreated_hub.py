@@ -20,7 +20,7 @@ from shared.operations.failed_messages.prediction import read_only
 from shared.transports.event_batch import arrivals_of
 from shared.transports.parking import Position
 from shared.transports.resubmission import producer_properties, sent_again
-from tests.counter import DAY, Bench, delivery, kinds
+from tests.support.counter import DAY, Bench, delivery, kinds
 
 HOUR = 3600
 

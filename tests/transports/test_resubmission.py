@@ -5,7 +5,7 @@ from types import MappingProxyType
 
 from shared.transports.cloud_events import deliveries_in, in_binary
 from shared.transports.resubmission import is_for, sent_again
-from tests import examples
+from tests.support import examples
 
 LIMIT = 1_000_000
 

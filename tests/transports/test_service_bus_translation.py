@@ -9,7 +9,7 @@ import pytest
 
 from shared.idempotency import Duplicate, Processed, Reason, Rejected, Stale
 from shared.transports.service_bus import LOCK_RENEWAL, PATIENCE, DeadLetter, deliveries, settlement_of
-from tests import examples
+from tests.support import examples
 
 HOST_JSON = Path(__file__).parents[2] / "host.json"
 

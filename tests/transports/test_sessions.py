@@ -8,9 +8,9 @@ from shared.idempotency import IdempotentConsumer, InboxMarker, RetentionWindow,
 from shared.stores.memory import MemoryStore
 from shared.transports.service_bus import QueueConsumer, consume
 from shared.transports.sessions import kept_locked
-from tests import examples
-from tests.handlers import order_id_of
-from tests.settlement_service import SettlementService, client_of, serving
+from tests.support import examples
+from tests.support.handlers import order_id_of
+from tests.support.settlement_service import SettlementService, client_of, serving
 
 LOCK = timedelta(seconds=0.03)
 

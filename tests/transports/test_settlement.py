@@ -8,8 +8,8 @@ import pytest
 from local.host.settlement import messages as host_messages
 from shared.transports.settlement import Settlement, SettlementError, address_in
 from shared.transports.settlement_messages import dead_letter_request
-from tests.examples import LOCK_TOKEN
-from tests.settlement_service import client_of, serving
+from tests.support.examples import LOCK_TOKEN
+from tests.support.settlement_service import client_of, serving
 
 
 async def test_a_message_is_completed_by_its_lock_token() -> None:

@@ -27,8 +27,8 @@ from shared.idempotency import (
 from shared.stores.memory import MemoryStore
 from shared.transports import timer
 from shared.transports.timer import CatchUpConsumer, Every, NoOccurrence, OccurrenceRejected, TimerConsumer
-from tests.clock import ManualClock
-from tests.faulty_store import FaultyStore
+from tests.support.clock import ManualClock
+from tests.support.faulty_store import FaultyStore
 
 NOON = datetime(2026, 1, 31, 12, tzinfo=UTC)
 HOUR = timedelta(hours=1)

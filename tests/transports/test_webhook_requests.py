@@ -15,10 +15,10 @@ from shared.transports.cloud_events import MAX_EVENTS
 from shared.transports.http_answers import Answer
 from shared.transports.signatures import GitHubSignature, StripeSignature
 from shared.transports.webhooks import MAX_REQUEST_BYTES, parked_deliveries
-from tests.clock import ManualClock
-from tests.http_requests import problem_in
-from tests.http_shop import Shop
-from tests.receiver import STRUCTURED, Receiver, encoded, event, request
+from tests.support.clock import ManualClock
+from tests.support.http_requests import problem_in
+from tests.support.http_shop import Shop
+from tests.support.receiver import STRUCTURED, Receiver, encoded, event, request
 
 GRID = {"id": "g", "topic": "/s", "eventType": "t", "eventTime": "2026-01-31T12:00:00Z", "data": {}}
 

@@ -8,8 +8,8 @@ import azure.functions as func
 import pytest
 
 from shared.idempotency import Create, Parked, Reason, TransientFailure
-from tests.http_requests import problem_in, request
-from tests.http_shop import Shop
+from tests.support.http_requests import problem_in, request
+from tests.support.http_shop import Shop
 
 STRUCTURED = "application/cloudevents+json; charset=utf-8"
 BATCH = "application/cloudevents-batch+json"

@@ -9,9 +9,9 @@ from shared.relay.outlet import Outlet
 from shared.relay.relay import OutboxRelay
 from shared.testing import Harness
 from shared.transports import auto_complete, service_bus
-from tests.examples import service_bus_message
-from tests.receiver import Receiver
-from tests.settlement_service import client_of, serving
+from tests.support.examples import service_bus_message
+from tests.support.receiver import Receiver
+from tests.support.settlement_service import client_of, serving
 
 
 @pytest.fixture(autouse=True)

@@ -19,9 +19,9 @@ from shared.idempotency import (
     UnitOfWork,
     Upsert,
 )
-from tests.counter import Bench, delivery, kinds, many
-from tests.effect_bench import virtual_time
 from tests.idempotency.slow_store import slow_bench
+from tests.support.counter import Bench, delivery, kinds, many
+from tests.support.effect_bench import virtual_time
 
 
 @pytest.fixture

@@ -9,7 +9,7 @@ from pydantic import BaseModel
 from shared.idempotency import Create, Delete, PreconditionFailed, Replace, UnitOfWork, Upsert
 from shared.idempotency.diagnostics.mistakes import warn_once
 from shared.stores.memory import MemoryStore
-from tests.faulty_store import FaultyStore
+from tests.support.faulty_store import FaultyStore
 
 
 @pytest.fixture

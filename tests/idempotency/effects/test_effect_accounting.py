@@ -24,8 +24,8 @@ from shared.idempotency import (
     resolve_effect,
 )
 from shared.transports.http import response_to
-from tests.counter import delivery
-from tests.effect_bench import EffectBench, ending, virtual_time
+from tests.support.counter import delivery
+from tests.support.effect_bench import EffectBench, ending, virtual_time
 
 PLACE = ("1", "marker-" + DeduplicationKey.of("add", "accounts", "m1").digest)
 YEAR = 365 * 86_400

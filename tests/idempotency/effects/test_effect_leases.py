@@ -7,8 +7,8 @@ from datetime import timedelta
 import pytest
 
 from shared.idempotency import Done, Processed, TransientFailure, reconcile, resolve_effect
-from tests.counter import delivery
-from tests.effect_bench import EffectBench, ending, virtual_time
+from tests.support.counter import delivery
+from tests.support.effect_bench import EffectBench, ending, virtual_time
 
 
 def charging(bench, perform, **declared):

@@ -13,8 +13,8 @@ from pydantic import BaseModel
 from shared.idempotency import DeduplicationKey, NotPerformed, Processed, Refused, TransientFailure
 from shared.idempotency.diagnostics.mistakes import warn_once
 from shared.idempotency.effects.declaration import idempotency_key
-from tests.counter import delivery
-from tests.effect_bench import EffectBench, ending, virtual_time
+from tests.support.counter import delivery
+from tests.support.effect_bench import EffectBench, ending, virtual_time
 
 DAY = timedelta(days=1)
 

@@ -23,7 +23,7 @@ from shared.idempotency import (
     TransientFailure,
     UnitOfWork,
 )
-from tests.counter import Bench, delivery, kinds, many
+from tests.support.counter import Bench, delivery, kinds, many
 
 DAY = timedelta(days=1)
 LEASE = Claims(lease=timedelta(seconds=30), skew=timedelta(seconds=60))

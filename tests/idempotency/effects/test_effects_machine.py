@@ -38,8 +38,8 @@ from shared.idempotency.effects.declaration import idempotency_key
 from shared.idempotency.markers.claims import CLAIMED_UNTIL
 from shared.stores.memory import MemoryStore
 from shared.testing.fakes.loop import Loop
-from tests.counter import delivery, parse
-from tests.faulty_store import FaultyStore, Step
+from tests.support.counter import delivery, parse
+from tests.support.faulty_store import FaultyStore, Step
 
 START = datetime(2026, 1, 31, 12, tzinfo=UTC)
 SKEWS = (-30.0, 0.0, 30.0)

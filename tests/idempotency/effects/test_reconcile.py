@@ -19,9 +19,9 @@ from shared.idempotency import (
     reconcile,
     resolve,
 )
-from tests.counter import Bench, delivery
-from tests.effect_bench import EffectBench, virtual_time
 from tests.idempotency.effects.test_effects import LEASE, Provider, WorkerDied, paying
+from tests.support.counter import Bench, delivery
+from tests.support.effect_bench import EffectBench, virtual_time
 
 
 async def dying(_: dict[str, Any], work: UnitOfWork) -> Any:

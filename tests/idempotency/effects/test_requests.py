@@ -28,8 +28,8 @@ from shared.idempotency import (
 )
 from shared.idempotency.diagnostics.mistakes import Mistakes
 from shared.idempotency.effects.requests import bound_digests, request_digest
-from tests.counter import delivery
-from tests.effect_bench import EffectBench, ending, virtual_time
+from tests.support.counter import delivery
+from tests.support.effect_bench import EffectBench, ending, virtual_time
 
 DAY = timedelta(days=1)
 

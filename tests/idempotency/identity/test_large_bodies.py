@@ -9,7 +9,7 @@ from threading import Event
 import pytest
 
 from shared.idempotency import DeliveryEnded, Fingerprint
-from tests.counter import FIVE, delivery
+from tests.support.counter import FIVE, delivery
 
 LARGE = {"amount": 5, "note": "x" * 100_000}
 

@@ -24,7 +24,7 @@ from shared.idempotency import (
 from shared.transports import http
 from shared.transports.cloud_events import deliveries_in
 from shared.transports.resubmission import as_first_sent, producer_properties, sent_again
-from tests.receiver import STRUCTURED, Receiver, encoded, event, request
+from tests.support.receiver import STRUCTURED, Receiver, encoded, event, request
 
 BINARY = {f"ce-{name}": value for name, value in event().items()}
 REPLY = {"originalMessageId": "request"}

@@ -15,7 +15,7 @@ from shared.testing import Harness
 from shared.transports.cloud_events import deliveries_in
 from shared.transports.resubmission import as_first_sent, producer_properties, sent_again
 from shared.transports.service_bus import QueueConsumer
-from tests.receiver import Receiver, event
+from tests.support.receiver import Receiver, event
 
 RESEND = {"originalMessageId": "d1"}
 STATES = [None, True, False]

@@ -1,7 +1,7 @@
 """A consumer reads the marker first only while that saves requests."""
 
 from shared.idempotency import CompletedMarkers, Duplicate, Processed, Reason
-from tests.counter import DAY, Bench, many
+from tests.support.counter import DAY, Bench, many
 
 
 async def write_without_reading(message, work):

@@ -5,7 +5,7 @@ import pytest
 from shared.app import IdempotentApp
 from shared.idempotency import Duplicate, EntityAsMarker, LatestStateConsumer, Processed, State
 from shared.testing import Harness
-from tests.counter import Bench, delivery, kinds, many, parse
+from tests.support.counter import Bench, delivery, kinds, many, parse
 
 
 def lockers():

@@ -7,7 +7,7 @@ import pytest
 
 from shared.idempotency import CompletedMarkers, Duplicate, Processed, StoreCall
 from shared.stores.memory import MemoryStore
-from tests.counter import DAY, kinds, many
+from tests.support.counter import DAY, kinds, many
 
 
 class Cached:

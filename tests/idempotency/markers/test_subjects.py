@@ -6,7 +6,7 @@ import pytest
 
 from shared.idempotency import CompletedMarkers, Duplicate, Effect, Processed, Reason, Rejected
 from shared.idempotency.diagnostics.mistakes import Mistakes
-from tests.counter import DAY, FIVE, delivery, kinds
+from tests.support.counter import DAY, FIVE, delivery, kinds
 
 
 def about(subject, **changes):

@@ -19,7 +19,7 @@ from shared.idempotency import (
     Upsert,
 )
 from shared.idempotency.diagnostics.mistakes import Mistakes
-from tests.counter import DAY, Bench, delivery, kinds
+from tests.support.counter import DAY, Bench, delivery, kinds
 
 
 @pytest.fixture

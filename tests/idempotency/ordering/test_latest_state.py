@@ -24,10 +24,10 @@ from shared.idempotency import (
     TransientFailure,
 )
 from shared.stores.memory import MemoryStore
-from tests.clock import ManualClock
-from tests.counter import kinds
-from tests.faulty_store import FaultyStore
 from tests.simulation.database import without_waiting
+from tests.support.clock import ManualClock
+from tests.support.counter import kinds
+from tests.support.faulty_store import FaultyStore
 
 
 def price(version: int, *, sku: str = "a", raw: bytes | None = None) -> Delivery:

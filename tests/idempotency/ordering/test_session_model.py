@@ -9,7 +9,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from shared.idempotency import IdempotentConsumer, Line, Refused, Rejected, TransientFailure, UnitOfWork
-from tests.counter import Bench, delivery
+from tests.support.counter import Bench, delivery
 
 DELIVERIES = 3
 POISON, GOOD = 0, 1

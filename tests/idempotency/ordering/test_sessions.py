@@ -22,7 +22,7 @@ from shared.idempotency import (
     unblock,
 )
 from shared.idempotency.ordering.sessions import REPLACES, line_id
-from tests.counter import Bench, delivery, kinds
+from tests.support.counter import Bench, delivery, kinds
 
 POISON = {"amount": 0}
 

@@ -3,7 +3,7 @@
 import pytest
 
 from shared.idempotency import Create, Delete, LatestStateConsumer, Processed, Reason, Rejected, Stale, State, Versions
-from tests.counter import Bench, delivery, kinds, parse
+from tests.support.counter import Bench, delivery, kinds, parse
 
 
 @pytest.fixture

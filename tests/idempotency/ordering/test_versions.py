@@ -17,7 +17,7 @@ from shared.idempotency import (
     UnitOfWork,
     Versions,
 )
-from tests.counter import Bench, delivery, kinds, parse
+from tests.support.counter import Bench, delivery, kinds, parse
 
 
 def said(version: Any, *, text: str = "x", message_id: str | None = None, **changes: Any) -> Delivery:

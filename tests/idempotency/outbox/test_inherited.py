@@ -11,7 +11,7 @@ from shared.idempotency import Delivery, Duplicate, Processed, Unsent
 from shared.idempotency.ordering.sessions import REPLACES
 from shared.testing import Harness
 from shared.transports.resubmission import MESSAGE_ID, sent_again
-from tests.relaying import RelayBench
+from tests.support.relaying import RelayBench
 
 FIRST = Delivery(
     source="old-orders",

@@ -14,7 +14,7 @@ from shared.idempotency import Destination, DestinationKind, Processed, Reason, 
 from shared.relay.event_hubs import _event
 from shared.relay.service_bus import message_of
 from shared.testing import Harness, LikelyMistakeWarning
-from tests.counter import FIVE, delivery
+from tests.support.counter import FIVE, delivery
 
 from .test_publish import message, outgoing, published, publishing
 

@@ -20,8 +20,8 @@ from shared.idempotency.outbox.stored_messages import field_of, message_id_of
 from shared.relay.outlet import Outlet
 from shared.relay.sender import SendingRefused
 from shared.stores.memory import MemoryStore
-from tests.counter import Bench, delivery, kinds, many
-from tests.relaying import EVENTS, IN_LINE, RelayBench, background, unsent_in
+from tests.support.counter import Bench, delivery, kinds, many
+from tests.support.relaying import EVENTS, IN_LINE, RelayBench, background, unsent_in
 
 IMMEDIATE = replace(EVENTS, send_immediately=True)
 

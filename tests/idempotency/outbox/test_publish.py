@@ -24,8 +24,8 @@ from shared.idempotency import (
     UnitOfWork,
     Unsent,
 )
-from tests.counter import FIVE, Bench, delivery, kinds, many
-from tests.relaying import EVENTS, unsent_in
+from tests.support.counter import FIVE, Bench, delivery, kinds, many
+from tests.support.relaying import EVENTS, unsent_in
 
 HUB = Destination("hub", DestinationKind.EVENT_HUB)
 KEY = DeduplicationKey.of("add", "accounts", "m1")

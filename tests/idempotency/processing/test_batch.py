@@ -14,7 +14,7 @@ from shared.idempotency import (
     Superseded,
     Upsert,
 )
-from tests.counter import Bench, add, delivery, kinds, many, spread
+from tests.support.counter import Bench, add, delivery, kinds, many, spread
 
 
 @pytest.fixture

@@ -27,7 +27,7 @@ from shared.idempotency import (
     Upsert,
 )
 from shared.idempotency.markers.tombstones import existing
-from tests.counter import DAY, Bench, add, delivery, entity_bench, kinds, many, parse, spread
+from tests.support.counter import DAY, Bench, add, delivery, entity_bench, kinds, many, parse, spread
 
 
 @pytest.fixture

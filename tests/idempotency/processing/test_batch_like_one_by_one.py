@@ -23,8 +23,8 @@ from shared.idempotency import (
     UnitOfWork,
 )
 from shared.idempotency.processing import committer
-from tests.counter import DAY, Bench, delivery
-from tests.relaying import EVENTS, unsent_in
+from tests.support.counter import DAY, Bench, delivery
+from tests.support.relaying import EVENTS, unsent_in
 
 PARTITIONS = ("a", "b")
 ENTITIES = ("m0", "m1")

@@ -4,7 +4,7 @@ import pytest
 
 from shared.idempotency import Conflict, Create, Delete, EntityAsMarker, Processed, Reason, Rejected, Replace
 from shared.idempotency.documents.merging import merge
-from tests.counter import DAY, Bench, delivery, kinds, many
+from tests.support.counter import DAY, Bench, delivery, kinds, many
 
 
 def recording_commits(bench):

@@ -15,8 +15,8 @@ from shared.idempotency import (
     TransientFailure,
     Upsert,
 )
-from tests.counter import Bench, add, delivery, kinds, many
-from tests.relaying import EVENTS
+from tests.support.counter import Bench, add, delivery, kinds, many
+from tests.support.relaying import EVENTS
 
 
 @pytest.mark.parametrize("size", [1, 3])

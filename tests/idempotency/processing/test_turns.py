@@ -21,10 +21,10 @@ from shared.idempotency import (
     Upsert,
 )
 from shared.idempotency.processing.turns import LONGEST_TURN
-from tests.counter import delivery, kinds, many, spread
-from tests.effect_bench import virtual_time
 from tests.idempotency.slow_store import LATENCY, in_slots, slow_bench
-from tests.relaying import EVENTS, unsent_in
+from tests.support.counter import delivery, kinds, many, spread
+from tests.support.effect_bench import virtual_time
+from tests.support.relaying import EVENTS, unsent_in
 
 
 async def deposit(message, work):

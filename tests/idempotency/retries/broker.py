@@ -15,8 +15,8 @@ from shared.idempotency import IdempotentConsumer, InboxMarker
 from shared.idempotency.retries.policy import QueueLimits
 from shared.stores.memory import MemoryStore
 from shared.transports import service_bus
-from tests.counter import DAY, parse
-from tests.effect_bench import START, LoopClock
+from tests.support.counter import DAY, parse
+from tests.support.effect_bench import START, LoopClock
 
 WORK = 0.1
 """Seconds that a handler takes."""

@@ -9,7 +9,7 @@ from typing import Any
 
 from shared.idempotency import Delivery, Rejected
 from shared.transports.event_hubs import PATIENCE
-from tests.effect_bench import START
+from tests.support.effect_bench import START
 
 from .broker import now
 

@@ -15,8 +15,8 @@ from shared.idempotency.errors import Released
 from shared.idempotency.threads.handler_threads import HandlerThreads
 from shared.stores.memory import MemoryStore
 from shared.transports import event_hubs, service_bus
-from tests.effect_bench import START, LoopClock, run_virtually
 from tests.idempotency.slow_store import MortalProcess, SlowStore
+from tests.support.effect_bench import START, LoopClock, run_virtually
 
 from .broker import consumer_of, limits, now
 

@@ -14,9 +14,9 @@ from shared.idempotency.ordering.latest_state import LatestStateConsumer, State
 from shared.idempotency.retries.failure_records import first_failure
 from shared.idempotency.storage.partition_key import PartitionKey
 from shared.stores.memory import MemoryStore
-from tests.counter import delivery, parse
-from tests.effect_bench import START, LoopClock, virtual_time
-from tests.faulty_store import FaultyStore
+from tests.support.counter import delivery, parse
+from tests.support.effect_bench import START, LoopClock, virtual_time
+from tests.support.faulty_store import FaultyStore
 
 from .broker import consumer_of, now
 from .hub import Hub

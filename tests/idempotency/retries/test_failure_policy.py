@@ -7,7 +7,7 @@ from decimal import Decimal
 import pytest
 
 from shared.idempotency import Held, Processed, Reason, Refused, Rejected, TransientFailure, Versions
-from tests.counter import add, delivery, kinds, many, spread
+from tests.support.counter import add, delivery, kinds, many, spread
 
 HOUR = 3600
 

@@ -5,7 +5,7 @@ from datetime import timedelta
 import pytest
 
 from shared.idempotency import Held, Holding, Processed, Reason, Refused, Rejected, Retrying
-from tests.counter import FIVE, add, delivery, kinds, many
+from tests.support.counter import FIVE, add, delivery, kinds, many
 
 
 def stumbling_over(*amounts):

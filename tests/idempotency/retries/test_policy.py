@@ -9,8 +9,8 @@ from shared.idempotency import Holding
 from shared.idempotency.retries.history import History
 from shared.idempotency.retries.policy import Action, Situation, decide
 from shared.idempotency.state.delivery_state import DeliveryState
-from tests.clock import ManualClock
-from tests.counter import delivery
+from tests.support.clock import ManualClock
+from tests.support.counter import delivery
 
 from .broker import limits
 

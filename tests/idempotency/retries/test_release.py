@@ -21,9 +21,9 @@ from shared.idempotency.diagnostics.mistakes import warn_once
 from shared.idempotency.errors import Released
 from shared.idempotency.ordering.latest_state import LatestStateConsumer, State
 from shared.stores.memory import MemoryStore
-from tests.counter import delivery, parse
-from tests.effect_bench import LoopClock, virtual_time
-from tests.faulty_store import FaultyStore
+from tests.support.counter import delivery, parse
+from tests.support.effect_bench import LoopClock, virtual_time
+from tests.support.faulty_store import FaultyStore
 
 from .broker import Queue, consumer_of, handler_raising, limits, now
 from .traffic import transient

@@ -8,7 +8,7 @@ from math import inf
 
 from shared.idempotency import Holding, TransientFailure
 from shared.stores.memory import MemoryStore
-from tests.effect_bench import LoopClock, run_virtually
+from tests.support.effect_bench import LoopClock, run_virtually
 
 from .broker import WORK, Queue, consumer_of, handler_raising, limits, now
 

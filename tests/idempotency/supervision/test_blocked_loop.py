@@ -10,7 +10,7 @@ import pytest
 
 from shared import Claims, Effect, Processed, TransientFailure
 from shared.stores.memory import MemoryStore
-from tests.app.test_handler_threads import LONG, consumer_of, delivery
+from tests.app.wiring.test_handler_threads import LONG, consumer_of, delivery
 
 SHORT = timedelta(seconds=0.5)
 

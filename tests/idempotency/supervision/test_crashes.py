@@ -20,9 +20,9 @@ from shared.idempotency import (
     TransientFailure,
     UnitOfWork,
 )
-from tests.counter import add, delivery, kinds, parse
-from tests.effect_bench import virtual_time
 from tests.idempotency.slow_store import MortalProcess, slow_bench
+from tests.support.counter import add, delivery, kinds, parse
+from tests.support.effect_bench import virtual_time
 
 
 class Worker(MortalProcess):

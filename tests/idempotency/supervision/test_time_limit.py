@@ -10,9 +10,9 @@ import pytest
 from shared.idempotency import Busy, Effect, Processed, Rejected, StillRunning, TransientFailure
 from shared.idempotency.errors import HandlerTimeout
 from shared.telemetry.ends import text_of
-from tests.counter import add, delivery, kinds, many
-from tests.effect_bench import virtual_time
 from tests.idempotency.slow_store import slow_bench
+from tests.support.counter import add, delivery, kinds, many
+from tests.support.effect_bench import virtual_time
 
 LIMIT = 1740.0
 

@@ -13,9 +13,9 @@ from local.event_hubs import EventHubs
 from local.host.listeners import sdk_tuning
 from local.host.listeners.service_bus_encoding import trigger_metadata
 from local.service_bus import ServiceBus
-from tests.amqp_types import message, receive, send
 from tests.local.event_hubs.builders import an_encoded_batch, an_encoded_event
 from tests.local.event_hubs.links import HUB, PARTITION, TOPOLOGY
+from tests.support.amqp_types import message, receive, send
 
 from .client import connection
 

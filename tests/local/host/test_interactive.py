@@ -6,8 +6,8 @@ from types import SimpleNamespace
 
 from local.host.interactive import _Formatter
 from shared.telemetry import logs
-from tests import examples
-from tests.listening import held, raised, retrying
+from tests.support import examples
+from tests.support.listening import held, raised, retrying
 
 
 def test_a_cause_is_shown_once_a_minute_for_each_message(caplog):

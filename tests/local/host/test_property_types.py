@@ -3,7 +3,7 @@
 import pytest
 
 from local.amqp.values import Char, Symbol, Timestamp
-from tests.amqp_types import ENCODED, RECEIVED, UNDECODABLE, UNKNOWN_DESCRIBED, message, send, typed
+from tests.support.amqp_types import ENCODED, RECEIVED, UNDECODABLE, UNKNOWN_DESCRIBED, message, send, typed
 from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")

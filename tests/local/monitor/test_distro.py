@@ -10,8 +10,8 @@ import pytest
 from local.monitor import Monitor
 from local.stack import monitor as stack_monitor
 from local.stack.channel import Channel
-from tests.child_process import report_of
-from tests.settlement_service import serving
+from tests.support.child_process import report_of
+from tests.support.settlement_service import serving
 
 
 async def run_app(settings: dict[str, str]) -> Any:
@@ -19,7 +19,7 @@ async def run_app(settings: dict[str, str]) -> Any:
     async with serving() as service:
         host, port = service.address.split(":")
         arguments = ("--host", host, "--port", port, "--invoke", "place_order")
-        return await report_of("tests.run_in_worker", *arguments, settings=settings)
+        return await report_of("tests.support.run_in_worker", *arguments, settings=settings)
 
 
 @pytest.fixture(scope="module")

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 
 from shared.testing.verifier.choices import Choices, seeded
 from shared.testing.verifier.shrink import shortest
-from tests.effect_bench import run_virtually
+from tests.support.effect_bench import run_virtually
 
 _LONGEST_LINE = 200
 

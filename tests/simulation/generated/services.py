@@ -6,7 +6,7 @@ from functools import partial
 
 from shared.idempotency import CommitConflict, Done, Doubtful, NotPerformed, Refused, TransientFailure, Unsent
 from shared.stores.memory import MemoryStore
-from tests.effect_bench import LoopClock
+from tests.support.effect_bench import LoopClock
 
 from .oracle import Commit, History
 

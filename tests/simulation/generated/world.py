@@ -25,7 +25,7 @@ from shared.idempotency import (
 )
 from shared.relay.outlet import Outlet
 from shared.relay.relay import OutboxRelay
-from tests.effect_bench import LoopClock, ending
+from tests.support.effect_bench import LoopClock, ending
 
 from .handler import Handler
 from .oracle import Violation, check, require

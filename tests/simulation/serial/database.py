@@ -4,7 +4,7 @@ import asyncio
 
 from shared.idempotency import CommitConflict, Create, Doubtful, TransientFailure
 from shared.stores.memory import MemoryStore
-from tests.effect_bench import LoopClock
+from tests.support.effect_bench import LoopClock
 
 from .programs import INITIAL, among
 

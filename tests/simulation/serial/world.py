@@ -14,7 +14,7 @@ from shared.idempotency import (
     Superseded,
     TransientFailure,
 )
-from tests.effect_bench import LoopClock, ending
+from tests.support.effect_bench import LoopClock, ending
 
 from ..generated.oracle import Violation
 from .database import PARTITION, Connection, Database

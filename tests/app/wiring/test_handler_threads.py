@@ -1,0 +1,262 @@
+"""Tests `def` handlers on a real event loop: concurrency, context, and threads that outlive a timeout."""
+
+import asyncio
+import json
+import subprocess
+import sys
+import threading
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+from dataclasses import replace
+from datetime import timedelta
+from types import SimpleNamespace
+
+import pytest
+from opentelemetry import trace
+
+from shared import (
+    Busy,
+    Delivery,
+    Effect,
+    HandlerTimeout,
+    Holding,
+    NotPerformed,
+    Processed,
+    Reason,
+    Refused,
+    Retrying,
+    TransientFailure,
+)
+from shared.app import Adapters, IdempotentApp, Runtime
+from shared.app.declarations import Trigger
+from shared.app.wiring import handlers
+from shared.app.wiring.thread_count import thread_count
+from shared.stores.memory import MemoryStore
+from tests.support.clock import ManualClock
+from tests.support.faulty_store import FaultyStore
+
+LONG = 60
+"""Seconds after which a wait gives up. A passing test never waits that long."""
+
+
+def consumer_of(handler, app=None, store=None, **options):
+    app, store = app or IdempotentApp(database="bank"), store or MemoryStore(partition_property="owner")
+    box = app.container("box", partition_key="/owner")
+    app.on_queue("q", container=box, partition="owner", holding=Holding(seconds=0), **options)(handler)
+    return Runtime(app, {}, Adapters(store=lambda _: store)).consumers["q"].consumer
+
+
+def delivery(id="m", owner="a"):
+    return Delivery(source="q", message_id=id, body=json.dumps({"owner": owner, "id": id}).encode())
+
+
+async def once_free(consumer):
+    async with asyncio.timeout(LONG):
+        while isinstance(outcome := await consumer.consume(delivery(), patience=0), Busy):  # noqa: ASYNC110
+            await asyncio.sleep(0.01)
+    return outcome
+
+
+class SteppedClock(ManualClock):
+    """Sleeping ends only when the test has moved the clock far enough."""
+
+    async def sleep(self, seconds):
+        end = self.monotonic() + seconds
+        while self.monotonic() < end:  # noqa: ASYNC110
+            await asyncio.sleep(0)
+
+    async def pass_time(self, seconds):
+        for _ in range(seconds):
+            self.advance(1)
+            for _ in range(3):
+                await asyncio.sleep(0)
+
+
+async def test_handlers_run_together_without_the_default_executor_and_create_a_dependency_once():
+    asyncio.get_running_loop().set_default_executor(ThreadPoolExecutor(1))
+    app, everyone, created = IdempotentApp(database="bank"), threading.Barrier(16), []
+    client = app.dependency(lambda: created.append(threading.Event().wait(0.05)))
+
+    def handler(message: dict, work):
+        everyone.wait(LONG)
+        return client.value
+
+    consumer = consumer_of(handler, app)
+    outcomes = await asyncio.gather(*(consumer.consume(delivery(owner=str(n))) for n in range(16)))
+    assert outcomes == [Processed(None)] * 16
+    assert len(created) == 1
+
+
+@pytest.mark.parametrize("as_batch", [False, True])
+async def test_messages_that_compete_for_a_document_each_count_once(as_batch):
+    def handler(message: dict, work):
+        total = (work.get("total") or {"n": 0})["n"] + 1
+        work.upsert({"id": "total", "n": total})
+        return total
+
+    store = FaultyStore(MemoryStore(partition_property="owner"))
+    consumer, deliveries = consumer_of(handler, store=store), [delivery(str(n)) for n in range(30)]
+    outcomes = await (
+        consumer.consume_all(deliveries) if as_batch else asyncio.gather(*map(consumer.consume, deliveries))
+    )
+    assert sorted(each.result for each in outcomes) == list(range(1, 31))
+    assert store.calls.count("commit") == 1 or not as_batch
+
+
+async def test_the_pool_limits_threads_and_waiting_for_one_does_not_count_as_running(monkeypatch):
+    monkeypatch.setattr(handlers, "thread_count", lambda *_: 1)
+    may_end, started = threading.Event(), []
+
+    def handler(message: dict, work):
+        started.append(message["id"])
+        if message["id"] == "m":
+            may_end.wait(LONG)
+
+    consumer = consumer_of(handler, timeout=1)
+    first = asyncio.create_task(consumer.consume(delivery(), patience=0))
+    second = asyncio.create_task(consumer.consume(delivery("other", "b"), patience=0))
+    await asyncio.sleep(0.1)
+    assert first.done() or "other" not in started
+    with pytest.raises(HandlerTimeout):
+        await first
+    assert isinstance(await second, Processed)  # while the first thread still hangs
+    may_end.set()
+
+
+async def test_a_thread_that_timed_out_loses_its_work_and_its_message_waits_for_it():
+    may_end, runs, late = threading.Event(), [], []
+
+    def handler(message: dict, work):
+        runs.append(work)
+        if len(runs) == 1:
+            work.upsert({"id": "early"})
+            may_end.wait(LONG)
+            for use in (lambda: work.get("x"), lambda: work.upsert({"id": "late"})):
+                with suppress(asyncio.CancelledError):
+                    late.append(use())
+        return work.find()
+
+    consumer = consumer_of(handler, timeout=0.5)
+    with pytest.raises(HandlerTimeout, match=r"waiting in .*\.handler, line"):
+        await consumer.consume(delivery(), patience=0)
+    assert isinstance(await consumer.consume(delivery(), patience=0), Busy)
+    assert len(runs) == 1
+    may_end.set()
+    assert await once_free(replace(consumer, timeout=None)) == Processed([])
+    assert late == []
+
+
+async def test_an_event_whose_thread_hangs_is_rejected_with_its_line_and_runs_only_once():
+    may_end, runs = threading.Event(), []
+
+    def handler(message: dict, work):
+        runs.append(work)
+        if len(runs) == 1:
+            may_end.wait(LONG)
+
+    consumer = replace(consumer_of(handler, timeout=0.5), stream=True)
+    for attempt in (1, 2):
+        with pytest.raises(HandlerTimeout):
+            await consumer.consume(replace(delivery(), attempt=attempt), patience=0)
+        await consumer.consume(delivery(f"healthy-{attempt}"))
+    outcome = await consumer.consume(replace(delivery(), attempt=3), patience=0)
+    may_end.set()
+    assert ".handler, line" in outcome.description
+    assert len(runs) == 3
+
+
+@pytest.mark.parametrize(
+    ("ending", "calls", "expected"),
+    [
+        ("sent", 1, "sent"),
+        (NotPerformed("Later."), 2, "again"),
+        (Refused("No."), 1, Reason.REFUSED),
+        (ConnectionError(), 1, Reason.UNCERTAIN),
+    ],
+)
+async def test_a_call_that_outlives_its_deadline_keeps_the_claim_and_its_ending_is_recorded(ending, calls, expected):
+    calling, may_end, keys = threading.Event(), threading.Event(), []
+
+    def send(key):
+        keys.append(key)
+        if len(keys) > 1:
+            return "again"
+        calling.set()
+        may_end.wait(LONG)
+        if isinstance(ending, Exception):
+            raise ending
+        return ending
+
+    def handler(message: dict, work):
+        return work.effect("mail", send, request=message)
+
+    clock, store = SteppedClock(), MemoryStore(partition_property="owner")
+    here, elsewhere = (
+        replace(consumer_of(handler, store=store, effects=[Effect(name="mail")]), clock=clock) for _ in "ab"
+    )
+    first = asyncio.create_task(here.consume(delivery(), patience=0))
+    await asyncio.to_thread(calling.wait, LONG)
+    await clock.pass_time(600)
+    with pytest.raises(TransientFailure, match="`deadline` of 30 s"):
+        await first
+    for consumer in (here, elsewhere):
+        assert isinstance(await consumer.consume(delivery(), patience=0), Busy)
+    may_end.set()
+    await asyncio.wait(here.threads._abandoned)
+    await clock.pass_time(120)
+    outcome = await elsewhere.consume(delivery(), patience=0)
+    assert (outcome.result if isinstance(outcome, Processed) else outcome.reason, len(keys)) == (expected, calls)
+
+
+async def test_an_invocation_that_retries_gets_the_result_of_its_own_overdue_call():
+    may_end, keys = threading.Event(), []
+
+    def handler(message: dict, work):
+        return work.effect("mail", lambda key: keys.append(key) or may_end.wait(LONG), request=message)
+
+    consumer = consumer_of(handler, effects=[Effect(name="mail", deadline=timedelta(seconds=0.1))])
+    consumer = replace(consumer, hook=lambda event: isinstance(event, Retrying) and may_end.set())
+    assert await consumer.consume(delivery(), patience=LONG) == Processed(True)
+    assert len(keys) == 1
+
+
+async def test_the_thread_has_the_trace_context_and_the_invocation_id_of_the_worker_for_python_3_12(monkeypatch):
+    local = threading.local()
+    worker = SimpleNamespace(_invocation_id_local=local, get_current_invocation_id=lambda: "invocation")
+    monkeypatch.setitem(sys.modules, "azure_functions_worker.dispatcher", worker)
+
+    def handler(message: dict, work):
+        return [trace.get_current_span().get_span_context().trace_id, local.invocation_id]
+
+    with trace.use_span(trace.NonRecordingSpan(trace.SpanContext(7, 8, is_remote=False))):
+        assert await consumer_of(handler).consume(delivery()) == Processed([7, "invocation"])
+
+
+def test_a_hanging_thread_does_not_keep_the_process_alive():
+    program = (
+        "import asyncio, threading\n"
+        "from shared.idempotency.threads.handler_thread import HandlerThread\n"
+        "async def main():\n"
+        "    await asyncio.wait([asyncio.create_task(HandlerThread().run(threading.Event().wait))], timeout=0.1)\n"
+        "asyncio.run(main())"
+    )
+    ended = subprocess.run([sys.executable, "-c", program], timeout=LONG, capture_output=True, check=True)  # noqa: S603
+    assert ended.stderr == b""
+
+
+@pytest.mark.parametrize(
+    ("trigger", "host", "expected"),
+    [
+        (Trigger.QUEUE, {}, 32),
+        (Trigger.QUEUE, {"extensions": {"serviceBus": {"maxConcurrentCalls": 1, "maxConcurrentSessions": 50}}}, 50),
+        (Trigger.SUBSCRIPTION, {"extensions": {"serviceBus": {"maxConcurrentCalls": 100}}}, 200),
+        (Trigger.QUEUE, {"extensions": {"serviceBus": {"maxConcurrentCalls": "many"}}}, 32),
+        (Trigger.QUEUE, {"concurrency": {"dynamicConcurrencyEnabled": True}}, 100),
+        (Trigger.EVENT_HUB, {"extensions": {"eventHubs": {"maxEventBatchSize": 5000}}}, 1000),
+        (Trigger.HTTP, {"extensions": {"http": {"maxConcurrentRequests": -1}}}, 100),
+    ],
+)
+def test_the_pool_is_sized_to_the_hosts_concurrency(tmp_path, monkeypatch, trigger, host, expected):
+    monkeypatch.setattr("os.cpu_count", lambda: 2)
+    (tmp_path / "host.json").write_text(json.dumps({"version": "2.0"} | host))
+    assert thread_count(trigger, {"FUNCTIONS_APPLICATION_DIRECTORY": str(tmp_path)}) == expected

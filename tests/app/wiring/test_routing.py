@@ -1,0 +1,631 @@
+"""Several handlers on one source, chosen by the message's type."""
+
+import asyncio
+import json
+import threading
+from enum import StrEnum
+from typing import Annotated, Literal
+
+import azure.functions as func
+import pytest
+from pydantic import BaseModel, Field
+
+from shared.app import Adapters, DeclarationError, IdempotentApp, IdempotentBlueprint, Runtime, Topology
+from shared.idempotency import (
+    ApplicationProperty,
+    BodyField,
+    Delivery,
+    DeliveryEnded,
+    Duplicate,
+    Effect,
+    Header,
+    Ignored,
+    Processed,
+    Reason,
+    Stale,
+    State,
+    SyncUnitOfWork,
+    SystemProperty,
+    UnitOfWork,
+    Versions,
+)
+from shared.idempotency.diagnostics.mistakes import warn_once
+from shared.idempotency.identity.identification import partition_of
+from shared.operations.errors import InvalidRequest
+from shared.operations.failed_messages.identification import deliveries_of, key_of
+from shared.operations.failed_messages.prediction import Advice, predict, read_only
+from shared.operations.project.key_changes import compare_keys
+from shared.operations.project.key_records import key_records
+from shared.operations.replay.files import files_at
+from shared.operations.replay.journal import Journal
+from shared.operations.replay.lines import LineReader
+from shared.operations.replay.replay import Replay
+from shared.stores.memory import MemoryStore
+from shared.telemetry.ends import End, end_in
+from shared.testing import Harness, LikelyMistakeWarning, Message, verify
+from tests.support.faulty_store import FaultyStore
+
+
+class Deposited(BaseModel):
+    account: str
+    cents: int
+
+
+class Withdrawn(Deposited):
+    pass
+
+
+class Closed(BaseModel):
+    number: str
+
+
+BODY = {"account": "a", "cents": 500}
+
+
+def deposited(message: Deposited, work: SyncUnitOfWork):
+    balance = work.get("balance") or {"id": "balance", "cents": 0}
+    work.upsert(balance | {"cents": balance["cents"] + message.cents})
+    return balance["cents"] + message.cents
+
+
+async def withdrawn(message: Withdrawn, work: UnitOfWork):
+    balance = await work.get("balance") or {"id": "balance", "cents": 0}
+    work.upsert(balance | {"cents": balance["cents"] - message.cents})
+    return balance["cents"] - message.cents
+
+
+async def closed(message: Closed, work: UnitOfWork):
+    work.upsert({"id": "closed"})
+
+
+def declare(app, handler, on="queue", **options):
+    options.setdefault("container", app.container("accounts", partition_key="/account"))
+    source = ("events", "ledger") if on == "subscription" else ("ledger",)
+    getattr(app, f"on_{on}")(*source, **{"partition": "account", **options})(handler)
+    return app
+
+
+def new_app(**options):
+    return IdempotentApp(**{"database": "bank", "strict": True, "topology": Topology(), **options})
+
+
+def ledger(on="queue", app=None, both=None, **second):
+    app = declare(app or new_app(), deposited, on, subject="Deposited", **both or {})
+    return declare(app, withdrawn, on, **{"subject": ["Withdrawn", "Fee"], **(both or {}), **second})
+
+
+def running(app, store=None, events=None):
+    store = store or FaultyStore(MemoryStore("account"))
+    runtime = Runtime(app, {}, Adapters(store=lambda _: store, hook=(events if events is not None else []).append))
+    (declared,) = runtime.consumers.values()
+    return declared, store
+
+
+def delivery(id, subject, body=BODY, **fields):
+    body = body if isinstance(body, bytes) else json.dumps(body).encode()
+    return Delivery(source="ledger", message_id=id, subject=subject, body=body, **fields)
+
+
+def event(kind):
+    return {"specversion": "1.0", "id": "1", "source": "bank", "type": kind, "data": BODY}
+
+
+def rules(*subjects):
+    by_name = {f"r{number}": {"correlationFilter": {"label": each}} for number, each in enumerate(subjects)}
+    return Topology.from_json({"topics": {"events": {"subscriptions": {"ledger": {"rules": by_name}}}}})
+
+
+@pytest.mark.parametrize(("on", "source"), [("queue", "ledger"), ("event_hub", "ledger"), ("subscription", "events")])
+async def test_each_type_reaches_its_own_handler_through_one_function(on, source):
+    app = ledger(on)
+    harness = Harness(app)
+
+    assert await harness.send(source, BODY, subject="Deposited", message_id="1") == Processed(500)
+    assert await harness.send(source, BODY | {"cents": 200}, subject="Withdrawn") == Processed(300)
+    assert await harness.send(source, BODY | {"cents": 1}, subject="Fee") == Processed(299)
+    assert isinstance(await harness.redeliver("1"), Duplicate)
+    assert [each.get_function_name() for each in app.get_functions()] == [
+        "events_ledger" if on == "subscription" else "ledger"
+    ]
+
+
+async def test_a_webhook_routes_by_a_header_and_collects_the_headers_of_every_handler():
+    app = declare(new_app(), deposited, "webhook", subject="in", identity=Header("X-In"))
+    declare(app, withdrawn, "webhook", subject="out", identity=Header("X-Out"), subject_from=Header("X-Type"))
+    declare(app, closed, "webhook", subject="end", identity="number", partition="number", ignore=["ping"])
+    harness = Harness(app)
+
+    for headers in ({"X-Type": "in", "X-In": "1"}, {"X-Type": "out", "X-Out": "2"}, {"X-Type": "ping"}):
+        assert (await harness.request("POST", "ledger", BODY, headers=headers)).status_code == 204
+    await harness.request("POST", "ledger", {"number": "a"}, headers={"X-Type": "end"})
+
+    assert harness.rejected() == []
+    assert {each["id"]: each.get("cents") for each in await harness.documents("accounts")} == {
+        "balance": 0,
+        "closed": None,
+    }
+
+
+@pytest.mark.parametrize("sessions", [False, True])
+async def test_an_ignored_message_is_counted_without_parsing_a_key_or_a_request(sessions):
+    events = []
+    declared, store = running(ledger(ignore=["ping", "customer.*"], sessions=sessions), events=events)
+
+    outcomes = await declared.consumer.consume_all([delivery(None, "ping", b"?"), delivery("1", "customer.created")])
+
+    assert [type(each) for each in outcomes] == [Ignored, Ignored]
+    assert isinstance(outcomes[0], Stale)
+    assert [end_in(each) for each in events if isinstance(each, DeliveryEnded)] == [End.IGNORED] * 2
+    assert store.calls == []
+
+
+async def test_an_unknown_type_is_rejected_with_its_name_as_bounded_text():
+    harness = Harness(ledger(ignore=["p?ng"]))
+
+    assert "'ping'" in (await harness.send("ledger", BODY, subject="ping")).description
+    long = await harness.send("ledger", BODY, subject="\x1b[2J\n" + "x" * 5000)
+    assert long.reason is Reason.MALFORMED
+    assert long.description.isprintable()
+    assert len(long.description) < 300
+
+
+async def test_ignoring_every_other_type_still_rejects_a_message_without_one():
+    harness = Harness(ledger(ignore=["*"], subject_from=BodyField("type")))
+
+    assert await harness.send("ledger", BODY | {"type": "Deposited"}, subject="Fee") == Processed(500)
+    assert isinstance(await harness.send("ledger", {"type": 7}), Ignored)
+    assert "no type" in (await harness.send("ledger", BODY)).description
+    assert (await harness.send("ledger", b"{")).reason is Reason.MALFORMED
+
+
+async def test_a_handler_without_a_subject_takes_whatever_is_not_ignored():
+    harness = Harness(declare(new_app(), deposited, ignore=["ping"]))
+
+    assert isinstance(await harness.send("ledger", b"", subject="ping"), Ignored)
+    assert await harness.send("ledger", BODY) == Processed(500)
+
+
+@pytest.mark.parametrize("subject", ["Ordered", None])
+async def test_a_message_that_the_declared_rules_exclude_is_rejected(subject):
+    """The rules in Azure are newer than the code during a deployment and after a rollback."""
+    harness = Harness(declare(new_app(), deposited, "subscription", subject="Refunded"))
+
+    assert (await harness.send("events/ledger", BODY, subject=subject)).reason is Reason.MALFORMED
+    assert await harness.documents("accounts") == []
+
+
+async def test_an_event_is_still_selected_by_the_subject_of_its_message():
+    app = declare(new_app(), deposited, "subscription", subject="Refunded")
+    declared, _ = running(app)
+    dead_letter = delivery("1", "Refunded", event("com.bank.refund"))
+
+    assert await Harness(app).send("events", event("com.bank.refund"), subject="Refunded") == Processed(500)
+    assert [each.advice for each in await predict(declared.consumer, [deliveries_of(declared, dead_letter)])] == [
+        "send"
+    ]
+
+
+async def test_latest_state_handlers_are_routed_too():
+    def opened(message: Deposited) -> State:
+        return State({"id": "state", "open": True}, message.cents)
+
+    def ended(message: Closed) -> State:
+        return State({"id": "state", "open": False}, 999)
+
+    app = declare(new_app(), opened, "subscription", subject="Opened", latest_state=True)
+    harness = Harness(declare(app, ended, "subscription", subject="Closed", latest_state=True, partition="number"))
+
+    assert (await harness.send("events/ledger", BODY, subject="Other")).reason is Reason.MALFORMED
+    await harness.send("events", BODY, subject="Opened")
+    await harness.send("events", {"number": "a"}, subject="Closed")
+    assert (await harness.get("accounts", "a", "state"))["open"] is False
+
+
+async def test_a_hub_batch_keeps_its_order_and_shares_one_commit():
+    declared, store = running(ledger("event_hub", both={"check_first": False}, ignore=["ping"]))
+    subjects = ["Deposited", "Withdrawn", "ping", "Deposited", "Deposited", "Fee"]
+
+    outcomes = await declared.consumer.consume_all([delivery(str(n), each) for n, each in enumerate(subjects)])
+
+    assert [getattr(each, "result", None) for each in outcomes] == [500, 0, None, 500, 1000, 500]
+    assert len(store.calls) == 2
+
+
+@pytest.mark.parametrize(
+    ("subject", "body"),
+    [
+        ("Interest", BODY),
+        ("Interest", {"account": "a"}),
+        (None, {"account": "a"}),
+        ("Fee", {"account": "a", "cents": "many"}),
+    ],
+)
+@pytest.mark.parametrize("handlers", [1, 2])
+async def test_a_rejection_stops_its_session_until_the_message_is_resubmitted(subject, body, handlers):
+    def deployed(*subjects):
+        if handlers == 1:
+            return declare(new_app(), withdrawn, subject=subjects, sessions=True)
+        return ledger(sessions=True, subject=subjects)
+
+    declared, store = running(deployed("Fee"))
+    first, second = delivery("1", subject, body), delivery("2", "Fee")
+    assert (await declared.consumer.consume(first)).reason is Reason.MALFORMED
+    assert (await declared.consumer.consume(second)).reason is Reason.BLOCKED
+    assert partition_of(declared.consumer, first) == "a"
+
+    fixed, _ = running(deployed("Fee", "Interest"), store)
+
+    resubmitted = delivery("1", subject or "Fee")
+    assert await fixed.consumer.consume_all([resubmitted, second]) == [Processed(-500), Processed(-1000)]
+
+
+async def test_an_invalid_field_stops_the_session_of_a_consumer_without_types():
+    declared, _ = running(declare(new_app(), withdrawn, sessions=True))
+
+    outcomes = await declared.consumer.consume_all([delivery("1", None, {"account": "a"}), delivery("2", None)])
+
+    assert [getattr(each, "reason", None) for each in outcomes] == [Reason.MALFORMED, Reason.BLOCKED]
+
+
+@pytest.mark.parametrize(
+    ("first", "second", "warning"),
+    [
+        ({"versions": Versions("cents", entity="order")}, {"versions": Versions("cents", entity="cart")}, "counter"),
+        ({"versions": Versions("cents", entity="order")}, {"versions": Versions("cents", entity="order")}, None),
+        ({"versions": Versions("cents", entity="order")}, {"versions": Versions("cents", entity="account")}, None),
+        ({"versions": Versions("cents", entity="order")}, {"versions": Versions("cents", entity=repr)}, None),
+        ({"versions": Versions("cents", entity="order", strict=True)}, {"ignore": ["Noted"]}, "ignored"),
+        ({"versions": Versions("cents", entity="order", strict=True)}, {}, None),
+        ({"versions": Versions("cents", entity="order")}, {"ignore": ["Noted"]}, None),
+    ],
+)
+def test_versions_that_may_drop_or_stall_messages_cause_one_warning_even_in_a_strict_app(
+    first, second, warning, caplog
+):
+    async def one(message: dict, work): ...
+
+    async def other(message: dict, work): ...
+
+    warn_once.cache_clear()
+    for _ in range(2):
+        declare(declare(new_app(), one, subject="A", **first), other, subject="B", **second).get_functions()
+
+    logged = [each.message for each in caplog.records if "version" in each.message]
+    assert [warning in each for each in logged] == ([True] if warning else [])
+
+
+async def test_each_handler_has_its_own_effects_destinations_and_thread():
+    app = new_app()
+    receipts = app.queue("receipts")
+
+    async def paid(message: Deposited, work: UnitOfWork):
+        work.publish(receipts.message(message))
+        return await work.effect("charge", asyncio.sleep)
+
+    def noted(message: Deposited, work: SyncUnitOfWork):
+        if message.cents == 1:
+            work.publish(receipts.message(message))
+        return threading.current_thread() is threading.main_thread()
+
+    declare(app, noted, subject="Noted")
+    declare(app, paid, subject="Paid", effects=[Effect(name="charge")], publishes=[receipts])
+    harness = Harness(app, effects={"charge": "ok"})
+
+    assert await harness.send("ledger", BODY, subject="Paid") == Processed("ok")
+    assert await harness.send("ledger", BODY, subject="Noted") == Processed(False)
+    assert len(harness.published("receipts")) == 1
+    with pytest.raises(LookupError, match="receipts"):
+        await harness.send("ledger", BODY | {"cents": 1}, subject="Noted")
+    assert {"sweep_outbox", "reconcile_effects"} < {each.get_function_name() for each in app.get_functions()}
+
+
+@pytest.mark.parametrize("selector", [None, ApplicationProperty("type")])
+async def test_an_id_that_is_reused_under_another_type_is_rejected(selector):
+    harness = Harness(ledger(app=new_app(strict=False), both={"identity": "account"}, subject_from=selector))
+
+    def typed(kind):
+        return {"properties": {"type": kind}} if selector else {"subject": kind}
+
+    await harness.send("ledger", BODY, **typed("Deposited"))
+
+    assert (await harness.send("ledger", BODY, **typed("Withdrawn"))).reason is Reason.FINGERPRINT_MISMATCH
+    assert isinstance(await harness.send("ledger", BODY, **typed("Deposited")), Duplicate)
+
+
+async def test_splitting_a_handler_reprocesses_nothing_and_changes_no_key():
+    single, split = declare(new_app(), deposited), ledger(subject_from=ApplicationProperty("type"))
+    message = delivery("1", "anything", properties={"type": "Withdrawn"})
+    before, store = running(single)
+    await before.consumer.consume(message)
+
+    assert isinstance(await running(split, store)[0].consumer.consume(message), Duplicate)
+    assert changes(single, split) == []
+
+
+def changes(old, new):
+    return [each.part for each in compare_keys(new.declarations, {"keys": key_records(old.declarations)}).changes]
+
+
+@pytest.mark.parametrize(
+    ("before", "expected"),
+    [
+        ({"subject": "Deposited"}, []),
+        ({"subject": "Other"}, []),
+        ({"subject": ["Deposited", "Fee"]}, ["identity for Fee"]),
+        ({}, ["identity for Withdrawn", "identity for Fee"]),
+        ({"ignore": "With*"}, ["identity for Fee"]),
+        ({"subject": "Deposited", "subject_from": BodyField("type")}, ["identity for Withdrawn", "identity for Fee"]),
+    ],
+)
+def test_only_a_type_that_a_handler_took_can_change_its_key(before, expected):
+    assert changes(declare(new_app(), deposited, **before), ledger(identity="cents")) == expected
+
+
+def test_replacing_every_type_changes_no_key_but_the_source_is_still_compared():
+    old = declare(new_app(), deposited, subject="A")
+
+    assert changes(old, declare(new_app(), deposited, subject="B", identity="cents")) == []
+    assert changes(old, declare(new_app(), deposited, subject=["A", "B"], identity="cents")) == ["identity"]
+    assert changes(old, declare(new_app(), deposited, subject="B", name="ledger", renamed_from="x")) == ["source"]
+
+
+@pytest.mark.parametrize("types", ["A", "7", "[7]"])
+def test_a_damaged_list_of_types_is_refused(types):
+    with pytest.raises(InvalidRequest, match="damaged"):
+        compare_keys(ledger().declarations, {"keys": {"ledger": {"types": types}}})
+
+
+@pytest.mark.parametrize("on", ["queue", "webhook"])
+def test_an_identity_on_only_some_handlers_is_reported(on):
+    problem = "withdrawn declares identity=, but deposited.* identity=None"
+    with pytest.raises(ValueError, match=problem):
+        ledger(on, identity="cents").get_functions()
+
+    lenient = ledger(on, new_app(strict=False), identity="cents")
+    lenient.get_functions()
+    assert ["identity=None" in each for each in lenient.runtime.mistakes.reported] == [True]
+
+
+@pytest.mark.parametrize("on", ["queue", "webhook"])
+async def test_identity_none_confirms_the_message_id_and_keeps_the_keys(on):
+    confirmed = declare(new_app(), deposited, on, subject="Deposited", identity=None)
+    declare(confirmed, withdrawn, on, subject=["Withdrawn", "Fee"], identity="cents")
+    confirmed.get_functions()
+    ledger(on, identity=None).get_functions()
+    before, store = running(ledger(on, identity="cents"))
+    assert await before.consumer.consume(delivery("1", "Deposited")) == Processed(500)
+
+    assert isinstance(await running(confirmed, store)[0].consumer.consume(delivery("1", "Deposited")), Duplicate)
+    assert changes(ledger(on, identity="cents"), confirmed) == []
+
+
+async def test_ignore_accepts_one_pattern_as_a_string():
+    harness = Harness(declare(ledger(ignore="Debug*"), closed, subject="D", partition="number", ignore=["Debug*"]))
+
+    assert isinstance(await harness.send("ledger", BODY, subject="DebugInfo"), Ignored)
+    assert (await harness.send("ledger", BODY, subject="g")).reason is Reason.MALFORMED
+
+
+def test_key_changes_are_found_for_each_type():
+    own = ledger(identity="cents")
+
+    assert changes(ledger(), own) == ["identity for Withdrawn", "identity for Fee"]
+    assert changes(own, ledger()) == ["identity for Withdrawn", "identity for Fee"]
+    assert changes(own, declare(ledger(identity="cents"), closed, subject="Closed", partition="number")) == []
+
+
+async def test_resubmission_and_a_dry_run_use_each_types_own_key():
+    declared, store = running(
+        declare(ledger(ignore=["ping"]), closed, subject="Closed", partition="number", identity="number")
+    )
+    consumer = declared.consumer
+    done, new = delivery("1", "Deposited"), delivery("2", "Closed", {"number": "n"})
+    await consumer.consume(done)
+
+    predictions = await predict(consumer, [[done], [new], [delivery("3", "ping")], [delivery("4", "Other")]])
+
+    assert [each.advice for each in predictions] == [Advice.DONE, Advice.SEND, Advice.DONE, Advice.SKIP]
+    assert (key_of(consumer, new).text, partition_of(consumer, new)) == ("n", "n")
+    assert type(await read_only(consumer).consume(new)) is Stale
+    assert await store.read("n", "closed") is None
+
+
+@pytest.mark.parametrize("dry_run", [False, True])
+async def test_a_replay_routes_its_messages_and_counts_the_ignored_ones(tmp_path, dry_run):
+    lines = [{"messageId": each, "subject": each, "body": BODY} for each in ("Deposited", "ping", "Fee", "Other")]
+    (tmp_path / "a.jsonl").write_text("".join(f"{json.dumps(each)}\n" for each in lines))
+    consumer, journal = running(ledger(ignore=["ping"]))[0].consumer, Journal(None, "ledger", dry_run=dry_run)
+    replay = Replay(consumer, lambda _: LineReader("ledger", 2**20), journal, dry_run=dry_run, past_retention=True)
+
+    report = await replay.run(list(files_at(tmp_path)), lambda *_: None)
+
+    assert (report.missing if dry_run else report.processed, report.ignored, report.read) == (2, 1, 4)
+    assert len(replay.failures.listed) == (3 if dry_run else 1)
+
+
+@pytest.mark.parametrize(("subjects", "processed"), [(["Refunded"], 1), (["Refunded", "Paid"], 0)])
+async def test_a_replayed_file_may_omit_only_the_single_subject_of_a_subscription(tmp_path, subjects, processed):
+    lines = [{"messageId": "1", "body": BODY}, {"messageId": "2", "subject": "Ordered", "body": BODY}]
+    (tmp_path / "a.jsonl").write_text("".join(f"{json.dumps(each)}\n" for each in lines))
+    consumer = running(declare(new_app(), deposited, "subscription", subject=subjects))[0].consumer
+    journal = Journal(None, "ledger", dry_run=False)
+    replay = Replay(consumer, lambda _: LineReader("events", 2**20), journal, past_retention=True)
+
+    report = await replay.run(list(files_at(tmp_path)), lambda *_: None)
+
+    assert (report.processed, report.ignored, len(replay.failures.listed)) == (processed, 0, 2 - processed)
+
+
+async def test_verify_covers_every_handler():
+    messages = [Message("ledger", BODY, subject=each) for each in ("Deposited", "ping", "Withdrawn")]
+    await verify(ledger(ignore=["ping"]), messages)
+
+    counter = iter(range(10**6))
+
+    async def careless(message: Deposited, work: UnitOfWork):
+        work.upsert({"id": "number", "value": next(counter)})
+
+    with pytest.raises(AssertionError):
+        await verify(declare(ledger(), careless, subject="ping"), messages[1:2])
+
+
+def test_each_subject_gets_a_rule_and_the_first_keeps_the_default():
+    def rules_of(app):
+        return app.declarations.topology.topic("events").subscriptions["ledger"].rules
+
+    single = declare(new_app(), deposited, "subscription", subject="Deposited")
+    grown = ledger("subscription", new_app(topology=single.declarations.topology))
+
+    assert list(rules_of(single)) == ["$Default"]
+    assert rules_of(grown)["$Default"] == rules_of(single)["$Default"]
+    assert [each.correlation_filter.label for each in rules_of(grown).values()] == ["Deposited", "Withdrawn", "Fee"]
+    assert [each.split(" of ")[0] for each in grown.declarations.drift] == [
+        "the rule for 'Withdrawn'",
+        "the rule for 'Fee'",
+    ]
+    assert rules_of(ledger("subscription", subject_from=BodyField("type"))) == {}
+
+
+@pytest.mark.parametrize(
+    ("labels", "selector", "problem"),
+    [
+        (["Other"], None, "has other rules"),
+        (["Fee", "Other"], None, "which no handler takes"),
+        (["Fee"], SystemProperty("subject"), "do not deliver"),
+    ],
+)
+def test_rules_that_disagree_with_the_handlers_fail_a_strict_app(labels, selector, problem):
+    app = ledger("subscription", new_app(topology=rules(*labels)), subject_from=selector)
+
+    with pytest.raises(ValueError, match=problem):
+        Harness(app)
+
+
+def test_a_setting_that_disables_a_handler_by_its_own_name_is_reported(monkeypatch):
+    monkeypatch.setenv("AzureWebJobs.withdrawn.Disabled", "true")
+
+    assert [each.get_function_name() for each in ledger(function_name="withdrawn").get_functions()] == ["withdrawn"]
+    with pytest.raises(ValueError, match="has no effect"):
+        ledger().get_functions()
+    lenient = ledger(app=new_app(strict=False))
+    lenient.get_functions()
+    assert ["has no effect" in each for each in lenient.runtime.mistakes.reported] == [True]
+
+
+async def test_handlers_on_blueprints_join_only_under_a_common_parent():
+    def blueprints():
+        return [
+            declare(IdempotentBlueprint(database="bank", topology=Topology()), handler, subject=handler.__name__)
+            for handler in (deposited, withdrawn)
+        ]
+
+    app, plain = new_app(), func.FunctionApp()
+    for parent in (app, plain):
+        for each in blueprints():
+            parent.register_functions(each)
+
+    assert await Harness(app).send("ledger", BODY, subject="withdrawn") == Processed(-500)
+    with pytest.raises(DeclarationError, match="would compete"):
+        Harness(plain)
+
+
+@pytest.mark.parametrize(
+    ("first", "second", "problem"),
+    [
+        ({}, {"subject": "A"}, "both take 'A'"),
+        ({}, {"subject": None}, "its own subject="),
+        ({}, {"subject": []}, "Pass subject="),
+        ({}, {"name": "other"}, "the same name="),
+        ({}, {"ignore": ["A"]}, "both subject= and ignore="),
+        ({}, {"ignore": 7}, "Pass a list"),
+        ({}, {"ignore": "A"}, "both subject= and ignore="),
+        ({}, {"subject_from": "type"}, "as a selector"),
+        ({}, {"subject_from": Header("X-Type")}, "no header"),
+        ({}, {"entity_id": "account"}, "to both, or to neither"),
+        ({"ignore": ["x"]}, {"ignore": ["y"]}, "values for ignore="),
+        ({"subject_from": BodyField("a")}, {"subject_from": BodyField("b")}, "values for subject_from="),
+        ({"timeout": 1}, {"timeout": 2}, "values for timeout="),
+        ({}, {"container": new_app().container("other", partition_key="/account")}, "one container"),
+        ({"effects": [Effect(name="e")]}, {"effects": [Effect(name="e", repeatable=True)]}, "different effects"),
+    ],
+)
+def test_handlers_that_cannot_share_a_source_are_refused(first, second, problem):
+    app = declare(new_app(), deposited, subject="A", **first)
+
+    with pytest.raises(DeclarationError, match=problem):
+        declare(app, withdrawn, **{"subject": "B", **second})
+
+
+class Kind(StrEnum):
+    OUT = "out"
+
+
+class In(Deposited):
+    kind: Literal["in"]
+
+
+class Out(Deposited):
+    kind: Kind
+
+
+class Tagged(Deposited):
+    kind: Literal["tagged"] = "tagged"
+
+
+class Transfer(Deposited):
+    to: str
+
+
+class Noted(Deposited):
+    note: str = ""
+
+
+def taking(message_type):
+    async def handle(message: message_type, work): ...
+
+    return declare(new_app(), handle)
+
+
+@pytest.mark.parametrize("union", [Deposited | Withdrawn, Deposited | Noted, In | Deposited | Withdrawn | None])
+def test_an_ambiguous_union_is_reported(union):
+    with pytest.raises(DeclarationError, match="A body can be both a Deposited and a"):
+        taking(union)
+
+
+@pytest.mark.parametrize("union", [In | Out, Deposited | Transfer, Annotated[In | Tagged, Field(discriminator="kind")]])
+def test_a_distinguishable_union_is_not_reported(union):
+    assert Runtime(taking(union), {}).mistakes.reported == {}
+
+
+async def test_the_harness_refuses_the_old_name_of_a_source():
+    harness = Harness(declare(new_app(), deposited, renamed_from="accounts"))
+
+    with pytest.raises(LookupError, match="Send to 'ledger'"):
+        await harness.send("accounts", BODY)
+
+
+async def test_the_harness_refuses_a_request_that_matches_two_routes():
+    app = new_app()
+    accounts = app.container("accounts", partition_key="/account")
+    app.on_http("accounts/{id}", container=accounts, partition="account")(deposited)
+    app.on_http("accounts/fees", container=accounts, partition="account")(withdrawn)
+    harness = Harness(app)
+
+    assert (await harness.request("POST", "accounts/a", BODY)).status_code == 200
+    with pytest.raises(LookupError, match="first match"):
+        await harness.request("POST", "accounts/fees", BODY)
+
+
+async def test_an_app_that_is_not_strict_gets_a_warning_and_the_more_specific_route():
+    app = IdempotentApp(database="bank")
+    accounts = app.container("accounts", partition_key="/account")
+
+    for name, route in {"any": "accounts/{id}", "fees": "accounts/fees"}.items():
+
+        @app.on_http(route, container=accounts, partition="account", function_name=name)
+        async def handler(message: dict, work, name=name):
+            return name
+
+    with pytest.warns(LikelyMistakeWarning, match="first match"):
+        response = await Harness(app).request("POST", "accounts/fees", BODY)
+    assert response.body == b'"fees"'

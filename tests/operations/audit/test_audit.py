@@ -1,0 +1,102 @@
+"""Tests that changes made by operators are recorded in the audit table and in the app's telemetry."""
+
+import asyncio
+import base64
+import json
+import logging
+import random
+import sys
+
+import pytest
+
+from local.monitor import Monitor
+from shared.idempotency import Create
+from shared.operations.audit.trail import Audit, Subject, find_actions
+from shared.operations.errors import Gaps, ServiceUnavailable
+from tests.support.hotel import booking
+from tests.support.terminal import WHY
+
+
+async def test_the_log_and_the_audit_table_record_the_same_actions(hotel, caplog) -> None:
+    """Each resubmitted message gets one log record, even when the audit table needs several rows to list them all."""
+    caplog.set_level(logging.INFO, "idempotency.operators")
+    subjects = [Subject(f"bookings:{number}", "é" * 120) for number in range(101)]
+    async with Audit(hotel.services, "operator", "Fixed.").recording("Resubmitted", subjects):
+        assert {each.outcome for each in await find_actions(hotel.services)} == {"started"}
+    names = {"who": "who", "action": "action", "subject": "subject", "message_id": "messageId", "why": "why"}
+    written = [{names[name]: getattr(each, name) for name in names} for each in await find_actions(hotel.services)]
+    logged = [vars(record) for record in caplog.records if record.name == "idempotency.operators"]
+    assert [{name: record[name] for name in names.values()} for record in logged] == written
+    assert len(written) == len(subjects) > len(await find_actions(hotel.services, max_rows=1, gaps=(gaps := Gaps())))
+    assert gaps.notes
+
+
+async def test_a_failed_change_is_recorded_as_failed(hotel) -> None:
+    with pytest.raises(ServiceUnavailable):
+        async with Audit(hotel.services, "operator", "Fixed.").recording("unblock", [Subject("stays:1", "m")]):
+            raise ServiceUnavailable("Cosmos DB is unavailable.")
+    assert [each.outcome for each in await find_actions(hotel.services)] == ["failed: Cosmos DB is unavailable"]
+
+
+async def test_an_edit_is_previewed_and_recorded_with_its_original(hotel, tmp_path) -> None:
+    name = await hotel.park(booking("1", nights=8), "e1")
+    (tmp_path / "body").write_bytes(booking("1", nights=2))
+    command = ("parked", "resubmit", name, "--body", tmp_path / "body", "--new-id", "e2")
+    changes = {'-"nights": 8}', '+"nights": 2}', "+message id: e2"}
+    assert changes <= set((await hotel.cli(*command, "--dry-run")).out.splitlines())
+    assert (await find_actions(hotel.services), await hotel.nights("1")) == ([], 0)
+    await hotel.cli.json(*command, *WHY)
+    [action] = await find_actions(hotel.services, {"e2"})
+    assert (action.parameters["new_id"], action.outcome, await hotel.nights("1")) == ("e2", "succeeded", 2)
+    assert {*changes, booking("1", nights=8).decode()} <= set((await hotel.cli("audit", "show", name)).out.splitlines())
+
+
+async def test_a_large_original_is_kept_whole(hotel, tmp_path) -> None:
+    name = await hotel.park(body := random.randbytes(200_000), "e1")  # noqa: S311
+    await hotel.cli.json("parked", "discard", name, *WHY)
+    await hotel.cli.json("audit", "show", name, "--save-body", tmp_path / "body")
+    assert (tmp_path / "body").read_bytes() == body
+
+
+async def test_log_records_are_exported_before_the_process_exits(tmp_path) -> None:
+    program = """if True:
+        import sys
+        from shared.operations import audit_log
+        audit_log.export_to(sys.argv[1], keyless=False)
+        audit_log.log("ann@example.org", "Resubmitted", "place_order:17", "1001/placed", "Mended.")
+    """
+    async with Monitor.serving(directory=tmp_path) as monitor:
+        process = await asyncio.create_subprocess_exec(sys.executable, "-c", program, monitor.connection_string)
+        assert await process.wait() == 0
+        [line] = [json.loads(each) for each in monitor.logs.read_text().splitlines()]
+    assert (line["fields"]["event"], line["fields"]["messageId"]) == ("OperatorActed", "1001/placed")
+
+
+async def test_an_outbox_message_can_be_shown_and_is_saved_after_its_discard(hotel, tmp_path) -> None:
+    body = b"Dear guest. " * 20_000
+    header = dict.fromkeys(("contentType", "sessionId", "partitionKey", "correlationId", "due"))
+    header |= {"partition": "1", "id": "a", "subject": "Confirmed", "properties": {"guest": "Ann"}}
+    document = {
+        "id": "outbox-a",
+        "type": "outbox",
+        "destination": "mail",
+        "parked": {"reason": "TooLarge", "description": "No.", "at": "2026-01-31T12:00:00+00:00"},
+        "message": base64.b64encode(json.dumps(header).encode() + b"\n" + body).decode(),
+    }
+    await hotel.rooms.commit("1", [Create("outbox-a", document)])
+    shown = (await hotel.cli("outbox", "show", "a", "--save-body", tmp_path / "shown")).out
+    assert [text in shown for text in ("Confirmed", "Ann", "Dear")] == [True, False, False]
+    shown = (await hotel.cli("outbox", "show", "a", "--body", "--properties")).out
+    assert [text in shown for text in ("Ann", "Dear")] == [True, True]
+    await hotel.cli.json("outbox", "discard", "a", *WHY)
+    kept = (await hotel.cli("audit", "show", "a", "--save-body", tmp_path / "kept")).out
+    assert (len(kept) < 3_000, "Dear guest." in kept, "Confirmed" in kept, "{" in kept) == (True, True, True, False)
+    assert (tmp_path / "shown").read_bytes() == (tmp_path / "kept").read_bytes() == body
+
+
+async def test_the_list_fits_80_columns_without_splitting_a_word(hotel) -> None:
+    name, why = await hotel.park(booking("1"), "e" * 40), "The producer sent it twice by mistake. " * 4
+    await hotel.cli.json("parked", "discard", name, "--why", why)
+    listed = (await hotel.cli("audit", "list")).out
+    assert max(map(len, listed.splitlines())) <= 80
+    assert all(text in " ".join(listed.split()) for text in (f"Discarded {name}", "e" * 40, why.strip()))

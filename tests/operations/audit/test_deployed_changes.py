@@ -1,0 +1,121 @@
+"""Tests that changes to a deployed environment are confirmed at a terminal and audited, and that scripts still run."""
+
+import json
+import os
+import shlex
+import sys
+from contextlib import ExitStack
+from io import StringIO
+
+import pytest
+
+from shared.operations.audit.trail import find_actions
+from shared.operations.environment.target import Target
+from tests.support.hotel import booking
+from tests.support.terminal import WHY, run
+
+from ..environment.test_exported_connections import APP_OPTION, PROD, clean_shell, select_azd_environment  # noqa: F401
+
+SEND, REPLAY = ("send", "bookings", "body.json", "--id", "m"), ("replay", "bookings", "m.jsonl")
+
+
+@pytest.fixture
+def prod(hotel, tmp_path):
+    (tmp_path / "body.json").write_bytes(booking("1"))
+    (tmp_path / "m.jsonl").write_text(json.dumps({"messageId": "m", "body": {"room": "1"}}))
+    return select_azd_environment(tmp_path, hotel.cli.settings)
+
+
+class Keyboard:
+    def __init__(self, descriptor):
+        self._descriptor = descriptor
+
+    def type(self, line):
+        os.write(self._descriptor, f"{line}\n".encode())
+
+
+@pytest.fixture
+def keyboard(monkeypatch):
+    """Attach standard input to a pseudo-terminal."""
+    outside, inside = pytest.importorskip("pty").openpty()
+    with ExitStack() as opened:
+        opened.callback(os.close, outside)
+        monkeypatch.setattr(sys, "stdin", opened.enter_context(os.fdopen(inside)))
+        monkeypatch.delenv("CI", raising=False)
+        yield Keyboard(outside)
+
+
+@pytest.mark.parametrize("command", [SEND, REPLAY, ("parked", "discard", "--all", *WHY)], ids=lambda words: words[0])
+async def test_a_person_confirms_a_change(hotel, prod, keyboard, command):
+    await hotel.park(booking("2"), "e")
+    keyboard.type("")
+    ran = await run(*APP_OPTION, *command, on_screen=True)
+    was_asked = "changes a deployed environment: azd environment prod" in ran.out
+    assert (ran.code, f"--settings {prod}" in ran.err, was_asked) == (2, True, True)
+    assert (await find_actions(hotel.services), hotel.counts(), await hotel.nights("1")) == ([], (0, 0), 0)
+    keyboard.type("y")
+    assert (await run(*APP_OPTION, *command, on_screen=True)).code == 0
+    assert [each.outcome for each in await find_actions(hotel.services)] == ["succeeded"]
+
+
+async def test_no_question_for_a_named_environment_a_dry_run_or_a_suggested_command(hotel, prod, keyboard):
+    await hotel.deliver(booking("2", fault="Refused"), "s", "stays")
+    suggested = shlex.split((await run(*APP_OPTION, "sessions", "list")).out.splitlines()[-1])[1:-2]
+    keyboard.type("n\nn\nn")
+    runs = [
+        await run(*APP_OPTION, *words, on_screen=True)
+        for words in ((*SEND, "--settings", prod), (*REPLAY, "--dry-run"), (*suggested, *WHY))
+    ]
+    assert [(ran.code, "Continue?" in ran.out) for ran in runs] == [(0, False), (1, False), (0, False)]
+
+
+@pytest.mark.parametrize("script", ["redirects output", "redirects input", "asks for JSON"])
+async def test_a_script_that_was_started_at_a_terminal_is_not_asked(hotel, prod, keyboard, monkeypatch, script):
+    keyboard.type("n")
+    if script == "redirects input":
+        monkeypatch.setattr(sys, "stdin", StringIO("n\n"))
+    options = ["--json"] if script == "asks for JSON" else []
+    ran = await run(*APP_OPTION, *SEND, *options, on_screen=script != "redirects output")
+    assert (ran.code, hotel.counts()) == (0, (1, 0))
+
+
+async def test_a_script_is_audited_without_a_new_option(hotel, prod):
+    assert [(await run(*APP_OPTION, *words)).code for words in (SEND, (*REPLAY, *WHY))] == [0, 0]
+    assert [(each.action, each.subject, each.message_id, each.why) for each in await find_actions(hotel.services)] == [
+        ("Sent", "bookings", "m", "No reason was given."),
+        ("Replayed", "bookings", "", WHY[1]),
+    ]
+
+
+async def test_without_an_audit_table_only_a_script_without_a_reason_continues(
+    hotel, prod, keyboard, tmp_path, monkeypatch
+):
+    select_azd_environment(tmp_path, hotel.cli.settings | {"AzureWebJobsStorage": ""})
+    send = (*APP_OPTION, *SEND, "--settings", prod)
+    at_a_terminal = await run(*send, on_screen=True)
+    monkeypatch.setenv("CI", "true")
+    for ran in (at_a_terminal, await run(*send, *WHY)):
+        assert (ran.code, "cannot be audited" in ran.err, hotel.counts()) == (2, True, (0, 0))
+    ran = await run(*send, on_screen=True)
+    assert (ran.code, "not in the audit trail" in ran.err, hotel.counts()) == (0, True, (1, 0))
+
+
+async def test_a_local_change_is_not_audited(hotel, prod):
+    assert ((await hotel.cli(*SEND)).code, await find_actions(hotel.services)) == (0, [])
+
+
+@pytest.mark.parametrize(
+    ("settings", "deployed"),
+    [
+        (PROD, True),
+        ({"AzureWebJobsStorage": "UseDevelopmentStorage=true", "Bus": "Endpoint=sb://a.example/;Key=k"}, True),
+        ({"Data": "DefaultEndpointsProtocol=https;AccountName=shop;AccountKey=a2V5"}, True),
+        ({"Data": "BlobEndpoint=https://shop.blob.example;SharedAccessSignature=sig=a"}, True),
+        ({"Data__blobServiceUri": "https://shop.blob.example"}, True),
+        ({"Bus": "Endpoint=sb://localhost.example/;Key=k"}, True),
+        ({"AzureWebJobsStorage": "UseDevelopmentStorage=true", "Bus": "Endpoint=sb://localhost:5672/;Key=k"}, False),
+        ({"CosmosConnection": "AccountEndpoint=https://127.0.0.1:8081/;", "MailUrl": "https://a.example"}, False),
+    ],
+)
+def test_any_connection_to_another_machine_makes_a_target_deployed(settings, deployed):
+    assert Target("local.settings.json", settings).is_deployed is deployed

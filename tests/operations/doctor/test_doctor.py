@@ -1,0 +1,353 @@
+"""Tests how the `doctor` command checks Service Bus, Event Hubs and the change feed's lease container."""
+
+import json
+from collections.abc import AsyncIterator, Mapping
+from datetime import UTC, datetime, timedelta
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+from azure.core.exceptions import ClientAuthenticationError, ResourceNotFoundError
+from azure.cosmos.exceptions import CosmosHttpResponseError, CosmosResourceNotFoundError
+
+from local.service_bus import ServiceBus
+from shared.app import declarations_of
+from shared.operations.doctor import database, event_hubs, guarantees, service_bus
+from shared.operations.doctor.checks import run_check
+from shared.operations.environment.services import Services
+from shared.operations.environment.target import Target
+from shared.relay.administration import administration
+from shared.relay.namespace import KeyedNamespace
+from tests.app.infrastructure.test_existing_resources import NO_DETECTION, UNLIMITED, app_on, expiring
+from tests.support import hotel
+
+NAMESPACE = "ns.servicebus.windows.net"
+
+
+def declared() -> dict[str, Any]:
+    return declarations_of(hotel.app).topology.to_json()
+
+
+async def lines(module: Any, services: Services, about: str) -> list[str]:
+    """Run the `doctor` checks whose description starts with `about`, and return their output lines."""
+    return [str(await run_check(services, check)) for check in module.checks(services) if check.what.startswith(about)]
+
+
+def services_with(settings: Mapping[str, str] | None = None, **clients: Any) -> Any:
+    services = Services.of(hotel.app, Target("none", settings or {}))
+    brokers = services.runtime.clients.brokers
+    brokers.service_bus = brokers.event_hubs = lambda: SimpleNamespace(**clients)
+    return services
+
+
+async def check_broker(topology: Mapping[str, Any], about: str) -> list[str]:
+    """Start a local Service Bus with this topology, and return the output of some `doctor` checks against it.
+
+    Only the checks whose description starts with `about` are run.
+    """
+    async with ServiceBus.serving(topology) as bus:
+        namespace = KeyedNamespace(bus.connection_string)
+        return await lines(service_bus, services_with(administration=lambda: administration(namespace)), about)
+
+
+@pytest.mark.parametrize(
+    ("member", "value", "told"),
+    [
+        ("lockDuration", "PT30S", "lock duration is 0:00:30, not 0:01:00"),
+        ("maxDeliveryCount", 5, "max delivery count is 5, not 10"),
+        ("defaultMessageTimeToLive", "P1D", "default message time to live is 1 day, not 7 days"),
+        ("duplicateDetectionHistoryTimeWindow", "PT1M", "time window is 0:01:00, not 0:10:00"),
+        ("duplicateDetectionHistoryTimeWindow", None, "time window is unset, not 0:10:00"),
+        ("requiresSession", True, "requires session is on, not off"),
+        ("deadLetteringOnMessageExpiration", False, "dead lettering on message expiration is off, not on"),
+    ],
+)
+async def test_a_differing_queue_setting_is_reported_with_both_values(member, value, told) -> None:
+    topology = declared()
+    assert await check_broker(topology, "queue bookings") == ["ok   queue bookings matches the topology"]
+    topology["queues"]["bookings"][member] = value
+    if value is None:
+        del topology["queues"]["bookings"][member]
+    bad, *others = sorted(await check_broker(topology, "queue"))
+    assert bad.startswith("BAD  queue bookings")
+    assert f"{told}. " in bad
+    assert bad.endswith(f'topology.json: "{member}": {json.dumps(value)}')
+    assert {line[:4] for line in others} == {"ok  "}
+
+
+async def test_differing_or_missing_topics_and_subscriptions_are_reported() -> None:
+    topology = declared()
+    topic = topology["topics"]["news"]
+    topic["duplicateDetectionHistoryTimeWindow"] = "PT1M"
+    topic["subscriptions"]["billing"] |= {"lockDuration": "PT5S", "defaultMessageTimeToLive": "P1D"}
+    [output] = await check_broker(topology, "topic")
+    assert "0:01:00, not 0:10:00" in output
+    [shorter] = await check_broker(topology, "subscription")
+    del topic["subscriptions"]["billing"]
+    [missing] = await check_broker(topology, "subscription")
+    assert ("not exist" in missing, "0:00:05, not 0:01:00" in shorter, "1 day, not 7 days" in shorter) == (True,) * 3
+
+
+class Queues:
+    """A fake administration client, for responses that the local broker cannot give."""
+
+    def __init__(self, answer: Any) -> None:
+        self._answer = answer
+
+    async def __aenter__(self) -> "Queues":
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        pass
+
+    async def get_queue(self, name: str) -> Any:
+        if isinstance(self._answer, Exception):
+            raise self._answer
+        return self._answer
+
+
+async def test_a_queue_with_auto_forwarding_is_reported() -> None:
+    """The consumer of a queue that forwards its messages would never receive one."""
+    async with (
+        ServiceBus.serving(declared()) as bus,
+        administration(KeyedNamespace(bus.connection_string)) as client,
+    ):
+        bookings = await client.get_queue("bookings")
+    bookings.forward_to = "sb://elsewhere/archive"
+    output, *_ = await lines(service_bus, services_with(administration=lambda: Queues(bookings)), "queue bookings")
+    assert output.endswith("forward to is sb://elsewhere/archive, not unset")
+
+
+async def test_a_missing_role_is_named_and_does_not_fail_the_check() -> None:
+    refused = ClientAuthenticationError("Manage,EntityRead claims required for this operation.")
+    assert await lines(service_bus, services_with(administration=lambda: Queues(refused)), "queue bookings") == [
+        "?    queue bookings matches the topology: not checked, needs the role Azure Service Bus Data Owner"
+    ]
+
+
+@pytest.mark.parametrize(
+    "rule",
+    [
+        {"correlationFilter": {"to": "west"}},
+        {"correlationFilter": {"label": "Booked"}},
+        {"sqlExpression": "a = 1"},
+    ],
+)
+async def test_a_differing_subscription_rule_is_reported(rule) -> None:
+    """A rule that differs from topology.json can filter out a message that an operator resubmits."""
+    topology = declared()
+    assert await check_broker(topology, "rules") == ["ok   rules of subscription news/billing match the topology"]
+    topology["topics"]["news"]["subscriptions"]["billing"]["rules"] = {"$Default": rule}
+    [line] = await check_broker(topology, "rules")
+    assert (line[:3], ", not all messages. " in line) == ("BAD", True)
+
+
+@pytest.mark.parametrize(
+    ("deployed", "start"),
+    [
+        ("a", "Add the declared rule for 'b' by provisioning"),
+        ("c", "Add the declared rule for 'a', 'b' by provisioning"),
+        ("abc", "They select"),
+        ("", "They select all messages"),
+    ],
+)
+async def test_a_subject_without_a_deployed_rule_leads_to_provisioning(deployed, start) -> None:
+    def topology(subjects):
+        rules = {each: {"correlationFilter": {"label": each}} for each in subjects}
+        return {"topics": {"news": {"subscriptions": {"billing": {"rules": rules}}}}}
+
+    async with ServiceBus.serving(topology(deployed)) as bus:
+        services = Services.of(app_on(topology("ab")), Target("none", {}))
+        namespace = SimpleNamespace(administration=lambda: administration(KeyedNamespace(bus.connection_string)))
+        services.runtime.clients.brokers.service_bus = lambda: namespace
+        [line] = await lines(service_bus, services, "rules")
+        assert line.startswith(f"BAD  rules of subscription news/billing match the topology: {start}")
+
+        assert bus.extend(topology("ab")) == []
+        assert [each[:2] for each in await lines(service_bus, services, "rules")] == ["ok"]
+
+
+JUST_NOW, LONG_AGO = timedelta(), timedelta(hours=2)
+
+
+class Hub:
+    """A fake Event Hubs client. It takes each partition's last sequence number, or -1 for an empty partition."""
+
+    def __init__(self, *last: int, age: timedelta = timedelta(days=1)) -> None:
+        self._last = last
+        self._age = age
+
+    async def __aenter__(self) -> "Hub":
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        pass
+
+    async def get_partition_ids(self) -> list[str]:
+        return [str(number) for number, _ in enumerate(self._last)]
+
+    async def get_eventhub_properties(self) -> dict[str, Any]:
+        return {"created_at": datetime.now(UTC) - self._age, "partition_ids": await self.get_partition_ids()}
+
+    async def get_partition_properties(self, id: str) -> dict[str, Any]:
+        last = self._last[int(id)]
+        return {
+            "id": id,
+            "is_empty": last < 0,
+            "beginning_sequence_number": 0,
+            "last_enqueued_sequence_number": last,
+            "last_enqueued_time_utc": datetime.now(UTC) - LONG_AGO,
+        }
+
+
+def blob(kind: str, partition: int, ago: timedelta, namespace: str = NAMESPACE, **metadata: str) -> Any:
+    name = f"{namespace}/doors/$default/{kind}/{partition}"
+    return SimpleNamespace(name=name, metadata=metadata, last_modified=datetime.now(UTC) - ago)
+
+
+async def check_hub(hub: Hub, *blobs: Any, address: str = NAMESPACE) -> str:
+    async def listed(prefix: str, include: list[str]) -> AsyncIterator[Any]:
+        if not blobs:
+            raise ResourceNotFoundError
+        for each in blobs:
+            if each.name.startswith(prefix):
+                yield each
+
+    async def close() -> None:
+        pass
+
+    connection = f"Endpoint=sb://{address}/;SharedAccessKeyName=a;SharedAccessKey=b"
+    app = services_with({"EventHubConnection": connection}, client=lambda name: hub)
+    app.runtime.clients.storage = lambda container: SimpleNamespace(
+        container=SimpleNamespace(list_blobs=listed), close=close
+    )
+    [output] = await lines(event_hubs, app, "hub doors is read")
+    return output
+
+
+async def test_a_healthy_hub_reports_its_owners_and_checkpoint_age() -> None:
+    owners = [blob("ownership", number, JUST_NOW, ownerid="a") for number in (0, 1)]
+    output = await check_hub(Hub(7, -1), *owners, blob("checkpoint", 0, LONG_AGO, sequencenumber="7"))
+    assert output.endswith("$Default: 2 of 2 partitions have an owner now, and the last checkpoint is 2 h old")
+
+
+async def test_unowned_partitions_without_unread_events_are_healthy() -> None:
+    """No instance owns an Event Hubs partition after an idle app scales to zero, and a new app has no checkpoints."""
+    left = blob("ownership", 0, LONG_AGO, ownerid="a")
+    assert "0 of 2" in await check_hub(Hub(7, -1), left, blob("checkpoint", 0, LONG_AGO, sequencenumber="7"))
+    assert "no checkpoint yet" in await check_hub(Hub(-1, -1))
+
+
+async def test_unread_events_in_unowned_or_stalled_partitions_are_reported() -> None:
+    released, behind = blob("ownership", 0, JUST_NOW, ownerid=""), blob("checkpoint", 0, LONG_AGO, sequencenumber="5")
+    output = await check_hub(Hub(7, 0), released, behind)
+    assert "partition 0 has no owner, and 2 events wait" in output
+    assert "partition 1 has no owner, and 1 events wait" in output
+    owned = blob("ownership", 0, JUST_NOW, ownerid="a")
+    assert "partition 0 is stalled, and 2 events wait" in await check_hub(Hub(7, -1), owned, behind)
+    assert "partition 0 is stalled, and 8 events wait" in await check_hub(Hub(7, -1), owned), "it was never read"
+
+
+@pytest.mark.parametrize(
+    ("hub", "cause"),
+    [(Hub(2), "beyond the end"), (Hub(-1), "beyond the end"), (Hub(5_000, age=JUST_NOW), "older than the hub")],
+)
+async def test_a_checkpoint_of_an_earlier_hub_is_named(hub: Hub, cause: str) -> None:
+    owner, old = blob("ownership", 0, JUST_NOW, ownerid="a"), blob("checkpoint", 0, LONG_AGO, sequencenumber="5000")
+    output = await check_hub(hub, owner, old)
+    assert output.startswith("BAD")
+    assert f"azure-webjobs-eventhub/{old.name}" in output
+    assert cause in output
+
+
+@pytest.mark.parametrize("other", ["old.servicebus.windows.net", "ns.servicebus.windows.net.old"])
+async def test_the_blobs_of_another_namespace_are_ignored_even_if_they_are_newer(other: str) -> None:
+    foreign = [
+        blob("checkpoint", 0, JUST_NOW, other, sequencenumber="5000"),
+        blob("ownership", 0, JUST_NOW, other, ownerid="a"),
+    ]
+    assert "0 of 1 partitions have an owner now, and there is no checkpoint" in await check_hub(Hub(-1), *foreign)
+    assert (await check_hub(Hub(7), blob("checkpoint", 0, LONG_AGO, sequencenumber="7"), *foreign)).startswith("ok")
+
+
+@pytest.mark.parametrize(("used", "stale"), [("localhost", "localhost:5674"), ("localhost:5674", "localhost")])
+async def test_the_blobs_of_the_host_that_ran_last_are_used(used: str, stale: str) -> None:
+    """`func start` leaves the namespace's port out of the blob names, and the local host does not."""
+    blobs = [
+        blob("checkpoint", 0, JUST_NOW, used, sequencenumber="7"),
+        blob("checkpoint", 1, LONG_AGO, stale, sequencenumber="5000"),
+    ]
+    assert (await check_hub(Hub(7, -1), *blobs, address="LocalHost:5674")).startswith("ok")
+
+
+@pytest.mark.parametrize(
+    ("answer", "output"),
+    [
+        ({"partitionKey": {"paths": ["/id"]}}, "ok   "),
+        ({"partitionKey": {"paths": ["/id"]}, "defaultTtl": -1}, "ok   "),
+        ({"partitionKey": {"paths": ["/id"]}, "defaultTtl": 60}, "BAD  "),
+        ({"partitionKey": {"paths": ["/orderId"]}}, "BAD  "),
+        (CosmosResourceNotFoundError(), "BAD  "),
+        (CosmosHttpResponseError(status_code=403, message="No."), "?    "),
+    ],
+)
+async def test_the_lease_container_must_exist_be_partitioned_by_id_and_have_no_ttl(answer, output) -> None:
+    """The change feed trigger needs this container. If its leases expire, the feed is read again from the start."""
+
+    async def read(container: str) -> Any:
+        if isinstance(answer, Exception):
+            raise answer
+        return answer
+
+    app = services_with()
+    app.queries = lambda name: SimpleNamespace(properties=lambda: read(name))
+    [line] = await lines(database, app, "container leases")
+    assert line.startswith(output)
+
+
+async def doctor_lines(module: Any, topology: Mapping[str, Any], bus: ServiceBus | None = None) -> list[str]:
+    services = Services.of(app_on(topology, strict=False, entity_id="id"), Target("none", {}))
+    if bus:
+        connect = lambda: administration(KeyedNamespace(bus.connection_string))  # noqa: E731
+        services.runtime.clients.brokers.service_bus = lambda: SimpleNamespace(administration=connect)
+    return [str(await run_check(services, each)) for each in module.checks(services) if "dead-letter" not in each.what]
+
+
+async def test_the_suggested_entries_describe_existing_entities() -> None:
+    ordinary = {"deadLetteringOnMessageExpiration": False}
+    rules = {"eu": {"sqlExpression": "region = 'eu'"}, "west": {"correlationFilter": {"properties": {"a": "b"}}}}
+    subscription = ordinary | {"rules": rules, "defaultMessageTimeToLive": "P1D"}
+    existing = {"queues": {"orders": ordinary}, "topics": {"t": {"subscriptions": {"s": subscription}}}}
+    queue, reader = {}, {}
+    topic = {"subscriptions": {"s": reader}}
+    described = {"queues": {"orders": queue}, "topics": {"t": topic}}
+    async with ServiceBus.serving(existing) as bus:
+        output = await doctor_lines(service_bus, described, bus)
+        for entry, line in zip((queue, topic, reader, reader), output, strict=True):
+            entry |= json.loads("{" + line.partition("in topology.json: ")[2] + "}")
+        assert [line[:2] for line in await doctor_lines(service_bus, described, bus)] == ["ok"] * 4
+    assert queue == ordinary | NO_DETECTION | UNLIMITED
+    async with ServiceBus.serving(described) as bus:
+        assert [line[:2] for line in await doctor_lines(service_bus, described, bus)] == ["ok"] * 4
+
+
+async def test_weaker_guarantees_warn_and_mistakes_fail() -> None:
+    topology = {"queues": {"orders": NO_DETECTION | UNLIMITED}, "eventHubs": {"h": {"partitionCount": 33}}}
+    assert [line.partition(":")[0] for line in await doctor_lines(guarantees, topology | expiring(60))] == [
+        "BAD  the topology can be deployed",
+        "warn queue orders has no duplicate detection",
+        "BAD  documents of container box expire after 60 s",
+        "warn messages in orders have an unlimited time to live",
+    ]
+    assert await doctor_lines(guarantees, {}) == []
+
+
+@pytest.mark.parametrize(("found", "told"), [(60, "ok  "), (90, "set defaultTtl to 90"), (-1, "remove defaultTtl")])
+async def test_a_default_ttl_that_provisioning_would_change_is_reported(found, told) -> None:
+    async def read(container: str) -> Any:
+        return {"defaultTtl": found}
+
+    services = Services.of(app_on(expiring(60)), Target("none", {}))
+    services.queries = lambda name: SimpleNamespace(properties=lambda: read(name))
+    [line] = await lines(database, services, "container box has a default")
+    assert told in line

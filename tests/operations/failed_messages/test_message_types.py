@@ -1,0 +1,242 @@
+"""The operator commands follow a consumer's routing and its own key."""
+
+import json
+import shlex
+from datetime import UTC, datetime
+
+import pytest
+from azure.servicebus import ServiceBusMessage
+from pydantic import BaseModel
+
+from shared.app import IdempotentApp
+from shared.cli.invocation import Invocation
+from shared.cli.output import Output
+from shared.cli.send_results import show_results
+from shared.console.forms import edit_of
+from shared.idempotency import (
+    ApplicationProperty,
+    BodyField,
+    Delivery,
+    Header,
+    Reason,
+    Replace,
+    UnitOfWork,
+)
+from shared.idempotency.outbox.stored_messages import Unsent
+from shared.operations.dev.deliveries import DevDeliveries
+from shared.operations.failed_messages.identification import deliveries_of
+from shared.transports.parking import ParkedEvent, Position
+from tests.support.terminal import WHY, with_reason
+
+APP = f"{__name__}:app"
+app = IdempotentApp(database="greenhouse")
+beds = app.container("beds", partition_key="/bedId")
+readings = app.queue("readings")
+IN_BEDS = {"container": beds, "partition": "bed_id"}
+JOB = {"bed_id": "b1"}
+BODY = json.dumps(JOB)
+
+
+class Job(BaseModel):
+    bed_id: str
+
+
+class Reading(Job):
+    reading_id: str
+
+
+@app.on_queue("jobs", subject="Watered", ignore=["Debug*"], **IN_BEDS)
+async def watered(job: Job, work: UnitOfWork) -> None: ...
+
+
+@app.on_queue("jobs", subject="Planted", **IN_BEDS)
+async def planted(job: Job, work: UnitOfWork) -> None: ...
+
+
+@app.on_queue("tagged", subject="Watered", subject_from=ApplicationProperty("Kind"), **IN_BEDS)
+async def tagged(job: Job, work: UnitOfWork) -> None: ...
+
+
+@app.on_queue("typed", subject="Watered", subject_from=BodyField("kind"), **IN_BEDS)
+async def typed(job: Job, work: UnitOfWork) -> None: ...
+
+
+@app.on_webhook("weather", subject="frost", subject_from=Header("X-Kind"), **IN_BEDS)
+async def weather(job: Job, work: UnitOfWork) -> None: ...
+
+
+@app.on_webhook("portal", subject="Watered", **IN_BEDS)
+async def portal(job: Job, work: UnitOfWork) -> None: ...
+
+
+@app.on_queue("uploads", publishes=[readings], container=beds, partition=lambda _: "uploads")
+async def split(reading: Reading, work: UnitOfWork) -> None:
+    work.publish(readings.message(reading))
+
+
+@app.on_queue("readings", identity="reading_id", **IN_BEDS)
+async def reading(reading: Reading, work: UnitOfWork) -> None: ...
+
+
+def event(id, type):
+    return {"specversion": "1.0", "id": id, "source": "/shed", "type": type, "data": JOB}
+
+
+def grid_event(id, type):
+    time = "2026-01-01T00:00:00Z"
+    return {
+        "id": id,
+        "topic": "/x",
+        "subject": "/a",
+        "eventType": type,
+        "eventTime": time,
+        "dataVersion": "1",
+        "data": JOB,
+    }
+
+
+async def malformed(hotel, queue="jobs", body=BODY, **fields):
+    """Dead-letter a message with a description that says nothing, and return the step that `status` suggests."""
+    bus = hotel.services.service_bus()
+    async with bus.get_queue_sender(queue) as sender, bus.get_queue_receiver(queue) as receiver:
+        await sender.send_messages(ServiceBusMessage(body, message_id="m", **fields))
+        [received] = await receiver.receive_messages(1, 30)
+        await receiver.dead_letter_message(received, "Malformed", "No.")
+    return await suggested(hotel)
+
+
+async def parked(hotel, consumer, **fields):
+    delivery = Delivery(source="/shed", message_id="e1", body=BODY.encode(), **fields)
+    position = Position(hub=f"http/{consumer}", partition="webhook", sequence_number=0)
+    await hotel.services.runtime.parking.park(
+        ParkedEvent(consumer=consumer, position=position, delivery=delivery, reason=Reason.MALFORMED, description="No.")
+    )
+    return await suggested(hotel)
+
+
+async def suggested(hotel):
+    [group] = (await hotel.cli.json("status", code=1))["groups"]
+    return group["next_step"]
+
+
+def command_of(step):
+    _, action, _, *options, _, _ = step["arguments"]
+    return " ".join([action, *options])
+
+
+async def test_an_unknown_type_needs_a_handler_or_another_subject(hotel):
+    step = await malformed(hotel, subject="Pruned")
+    assert "Add a handler" in step["advice"]
+    assert (command_of(step), command_of(step["otherwise"])) == ("resubmit", "resubmit --subject SUBJECT")
+
+
+@pytest.mark.parametrize(("subject", "advice", "sent"), [("Planted", "accepts", 1), ("Debug1", "ignores", 0)])
+async def test_a_type_that_the_app_now_takes_is_resubmitted_unchanged(hotel, subject, advice, sent):
+    step = await malformed(hotel, subject=subject)
+    assert advice in step["advice"]
+    await hotel.cli.json(*with_reason(step["arguments"]))
+    assert hotel.counts("jobs") == (sent, 0)
+
+
+BINARY = {f"cloudEvents:{name}": value for name, value in event("e1", "Pruned").items() if name != "data"}
+
+
+@pytest.mark.parametrize(
+    ("message", "command"),
+    [
+        ({"subject": "Planted", "body": "{}"}, "resubmit --body FILE"),
+        ({"queue": "tagged"}, "resubmit --property Kind=VALUE"),
+        ({"queue": "typed"}, "resubmit --body FILE"),
+        ({"body": json.dumps(event("e1", "Pruned"))}, "resubmit --body FILE"),
+        ({"application_properties": BINARY}, "resubmit --property cloudEvents:type=VALUE"),
+    ],
+)
+async def test_the_advice_names_the_option_that_repairs_the_message(hotel, message, command):
+    step = await malformed(hotel, **message)
+    assert command_of(step.get("otherwise") or step) == command
+
+
+async def test_a_message_without_its_type_header_is_discarded(hotel):
+    assert command_of(await parked(hotel, "weather")) == "discard"
+
+
+async def test_a_missing_subject_is_set_and_audited(hotel):
+    arguments = with_reason((await malformed(hotel))["arguments"])
+    assert "placeholder" in (await hotel.cli.json(*arguments, code=2))["error"]
+    arguments[arguments.index("SUBJECT")] = "Planted"
+    [result] = (await hotel.cli.json(*arguments))["results"]
+    assert "+subject: Planted" in result["diff"]
+    assert [each.subject for each in await hotel.queued("jobs")] == ["Planted"]
+    assert ", edited" in (await hotel.cli("explain", "m")).out
+
+
+async def test_the_subject_option_sets_the_type_of_a_parked_event(hotel):
+    step = await parked(hotel, "portal", subject="Waterd", meaning=("Waterd", ""))
+    assert command_of(step["otherwise"]) == "resubmit --subject SUBJECT"
+    await hotel.cli.json(*step["arguments"][:3], "--subject", "Watered", *WHY)
+    copy = {"source": "/shed", "subject": "Watered", "meaning": ("Watered", "")}
+    assert type(await hotel.deliver(BODY.encode(), "e1", "portal", **copy)).__name__ == "Duplicate"
+
+
+async def test_an_edit_to_an_ignored_type_leaves_the_message_in_place(hotel):
+    await hotel.dead_letter(ServiceBusMessage(BODY, message_id="m"), queue="jobs")
+    ran = await hotel.cli("dead-letters", "resubmit", "jobs:1", "--subject", "Debugged", *WHY)
+    assert ("Check the edit" in ran.out, hotel.counts("jobs")) == (True, (0, 1))
+
+
+def test_the_console_can_set_the_subject():
+    assert edit_of({"subject": " Planted "}).subject == "Planted"
+
+
+@pytest.mark.parametrize(
+    ("queue", "content", "id"),
+    [
+        ("jobs", [grid_event("e0", "Debug"), grid_event("e1", "Watered")], "e1"),
+        ("jobs", event("e1", "Watered"), "e1"),
+        ("readings", JOB | {"reading_id": "r1"}, "r1"),
+        ("uploads", JOB | {"reading_id": "r1"}, "m"),
+    ],
+)
+async def test_send_suggests_an_id_that_explain_finds(hotel, tmp_path, queue, content, id):
+    (file := tmp_path / "message.json").write_text(json.dumps(content))
+    [line] = [
+        each for each in (await hotel.cli("send", queue, file, "--id", "m")).out.splitlines() if "History" in each
+    ]
+    assert id in shlex.split(line)
+    declared = hotel.services.consumers[queue]
+    await declared.consumer.consume_all(
+        deliveries_of(declared, Delivery(source=queue, message_id="m", body=file.read_bytes()))
+    )
+    assert "processed" in [each["what"] for each in (await hotel.cli.json("explain", id))["events"]]
+
+
+async def test_send_names_each_event(tmp_path, capsys):
+    (log := tmp_path / "log").touch()
+    (file := tmp_path / "dev.json").write_text(json.dumps({"controls": {}, "deliverylog": str(log)}))
+    dev, ended = DevDeliveries(file), {"event": "DeliveryEnded", "consumer": "jobs", "correlationId": "c"}
+    records = [{"fields": ended | {"outcome": "processed", "messageId": id}} for id in ("e1", "m")]
+    log.write_text("".join(json.dumps(each) + "\n" for each in records))
+
+    async def sending():
+        yield await dev.results("c", ["jobs"], 30)
+
+    await show_results(Invocation("ops", Output()), sending(), "m")
+    assert capsys.readouterr().out.splitlines() == [
+        "Copy 1: processed (consumer jobs, event e1).",
+        "Copy 1: processed (consumer jobs).",
+    ]
+
+
+async def test_explain_follows_a_consumers_own_key_or_says_that_it_cannot(hotel):
+    body, store = json.dumps(JOB | {"reading_id": "r1"}).encode(), hotel.services.runtime.stores["beds"]
+    await hotel.deliver(body, "m", "uploads")
+    [outbox] = await hotel.services.queries("beds").with_prefix("outbox-", 10)
+    await hotel.deliver(body, outbox.id.removeprefix("outbox-"), "readings")
+    found = await hotel.cli.json("explain", "m")
+    assert ("readings", "processed") in [(each["who"], each["what"]) for each in found["events"]]
+    assert "whether readings" not in str(found["notes"])
+
+    document = await store.read("uploads", outbox.id)
+    sent = Unsent.read(document.whole, partition="uploads", etag=document.etag).sent(datetime.now(UTC))
+    await store.commit("uploads", [Replace(outbox.id, sent, document.etag)])
+    assert "Not checked: whether readings processed 1 of" in str((await hotel.cli.json("explain", "m"))["notes"])

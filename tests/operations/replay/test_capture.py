@@ -1,0 +1,108 @@
+"""Tests reading Event Hubs Capture files, including empty, truncated and corrupt ones."""
+
+import io
+import json
+from collections.abc import Sequence
+from contextlib import suppress
+from dataclasses import replace
+from datetime import UTC, datetime
+from typing import Any
+
+import pytest
+
+from shared.app import Runtime
+from shared.idempotency import Delivery
+from shared.operations.replay.capture import CaptureReader, Window
+from shared.operations.replay.records import Damaged, Record
+from shared.transports.event_batch import arrivals_in
+from shared.transports.event_hubs import StreamConsumer
+from tests.support.captured import PATH, captured
+from tests.support.event_batches import HUB, Sent, batch, movement
+from tests.support.hotel import app
+
+DECLARED = replace(Runtime(app, {}).consumers["doors/$Default"], hub=HUB)
+KEYLESS: StreamConsumer[Any] = StreamConsumer(HUB, DECLARED.consumer, DECLARED.parking, keyless=True)
+BATCHED = json.dumps(
+    [{"specversion": "1.0", "id": str(n), "source": "/shop", "type": "moved", "data": {"n": n}} for n in range(2)]
+).encode()
+
+
+def read(content: bytes, name: str = PATH, subscribed: StreamConsumer[Any] = DECLARED) -> list[Record]:
+    return list(CaptureReader(subscribed)(name, io.BytesIO(content)))
+
+
+def deliveries(records: Sequence[Record]) -> list[Delivery]:
+    return [delivery for record in records for delivery in record.deliveries]
+
+
+def identity(delivery: Delivery) -> tuple[object, ...]:
+    """Return the fields from which a message's deduplication key, partition and content hash are computed."""
+    return delivery.source, delivery.message_id, delivery.partition_key, delivery.body, delivery.meaning
+
+
+@pytest.mark.parametrize("subscribed", [DECLARED, KEYLESS])
+@pytest.mark.parametrize(
+    "sent",
+    [movement(), Sent(body=b"", key="sku-1"), Sent(body=BATCHED, system={"content-type": "application/json"})],
+    ids=["with an id", "without", "events in an event"],
+)
+def test_a_captured_event_has_the_same_identity_as_the_live_event(sent: Sent, subscribed: StreamConsumer[Any]) -> None:
+    """An event that was processed live must be recognized as a duplicate when it is replayed, and vice versa."""
+    live = arrivals_in(batch(sent), hub=HUB, attempt=1, keyless=subscribed.keyless, max_body_bytes=2**20)
+    found = deliveries(read(captured([sent]), subscribed=subscribed))
+    assert [identity(each) for each in found] == [identity(each.delivery) for each in live]
+
+
+@pytest.mark.parametrize(
+    "at", ["1/31/2026 12:00:00 PM", "2026-01-31T12:00:00", "2026-01-31T14:00:00+02:00", "2026-01-31T12:00:00.0000000Z"]
+)
+def test_the_enqueued_time_is_parsed_in_every_format(at: str) -> None:
+    """A replay uses the enqueued time to skip old events, whose deduplication markers may have expired."""
+    (delivery,) = deliveries(read(captured([movement()], at=at)))
+    assert delivery.enqueued_at == datetime(2026, 1, 31, 12, tzinfo=UTC)
+
+
+def test_windows_without_events_are_empty() -> None:
+    """For a time window without events, Capture writes an empty file or a file with only a header."""
+    assert read(captured([])) == read(b"") == []
+
+
+@pytest.mark.parametrize("codec", ["deflate", "null", "bzip2", "xz"])
+def test_a_truncated_file_yields_its_complete_blocks_and_then_raises(codec: str) -> None:
+    records = CaptureReader(DECLARED)(PATH, io.BytesIO(captured([movement(), movement("m-2")], codec=codec)[:-40]))
+    assert next(records).deliveries[0].message_id == "m-1"
+    with pytest.raises(Damaged):
+        next(records)
+
+
+@pytest.mark.parametrize("codec", ["deflate", "null"])
+def test_any_truncation_inside_a_block_is_detected_and_no_corrupt_byte_causes_a_crash(codec):
+    whole, accepted = captured([movement(), movement("m-2")], codec=codec), []
+    for at in range(1, len(whole)):
+        with suppress(Damaged):
+            accepted.append(len(read(whole[:at])))
+        with suppress(Damaged):
+            assert len(read(whole[:at] + b"\xff" + whole[at + 1 :])) == 2
+    assert accepted == [0, 1]
+
+
+def test_system_properties_reach_the_consumer():
+    [event] = deliveries(read(captured([Sent(body=b"{}", system={"iothub-connection-device-id": "door-1"})])))
+    assert event.system_properties["iothub-connection-device-id"] == "door-1"
+
+
+def test_a_file_that_is_not_avro_is_reported_as_damaged() -> None:
+    with pytest.raises(Damaged):
+        read(b"<html>not found</html>")
+
+
+def test_only_keyless_consumers_need_the_default_path_format() -> None:
+    """A keyless consumer accepts events without a message id, and deduplicates them by partition and sequence number.
+
+    Capture records the partition only in the file's path, so such a consumer needs the default path format.
+    """
+    assert deliveries(read(captured([movement()]), "events.avro")) != []
+    (record,) = read(captured([movement()]), "events.avro", KEYLESS)
+    assert record.unreadable
+    assert Window.of(PATH) == Window(HUB, "2", datetime(2026, 1, 31, 12, tzinfo=UTC))
+    assert Window.of(PATH.replace("/31/", "/32/")) is None

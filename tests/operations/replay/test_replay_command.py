@@ -1,0 +1,176 @@
+"""Tests how the `replay` command selects and decodes files, saves its progress, limits sizes and reports failures."""
+
+import io
+import json
+import os
+import re
+import subprocess
+import sys
+import zlib
+from pathlib import Path
+
+import fastavro
+import pytest
+
+from shared.operations.replay.lines import FIELDS, IGNORED
+from tests.support.captured import SCHEMA, captured
+from tests.support.event_batches import Sent
+from tests.support.hotel import booking
+
+ROOT = Path(__file__).parents[3]
+
+
+def entry(id, room="1", **fields):
+    return json.dumps({"messageId": id, "body": {"room": room, **fields}}, ensure_ascii=False)
+
+
+@pytest.fixture
+def write(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+
+    def write(name, content):
+        (path := Path(name)).parent.mkdir(parents=True, exist_ok=True)
+        path.write_bytes(content.encode() if isinstance(content, str) else content)
+        return path
+
+    return write
+
+
+async def test_an_old_file_is_skipped_with_a_note(hotel, write):
+    os.utime(write("a.jsonl", entry("m")), (1e9, 1e9))
+    ran = await hotel.cli("replay", "bookings", "a.jsonl")
+    assert (ran.code, ran.json["too_old"], "are skipped" in ran.err, await hotel.nights("1")) == (1, 1, True, 0)
+    await hotel.cli.json("replay", "bookings", "a.jsonl", "--past-retention")
+    assert await hotel.nights("1") == 1
+
+
+async def test_the_capture_window_dates_an_event_without_a_time(hotel, write):
+    write("doors/0/2020/01/01/00/00/00.avro", captured([Sent(body=booking("1"), message_id="m")], at="?"))
+    assert (await hotel.cli.json("replay", "doors/$Default", "doors", code=1))["too_old"] == 1
+
+
+async def test_skipped_files_are_named_and_no_files_is_an_error(hotel, write):
+    write("in/a.csv", "")
+    assert "Skipped in/a.csv" in (await hotel.cli.json("replay", "bookings", "in", code=2))["error"]
+    write("in/B.JSONL", entry("b"))
+    write("in/c.json", f"[{entry('c')}]")
+    for _ in range(2):
+        ran = await hotel.cli("replay", "bookings", "in", "--journal", "in/journal.jsonl")
+        assert (ran.code, ran.json["processed"], "Skipped in/a.csv" in ran.err) == (0, 2, True)
+
+
+async def test_an_empty_export_is_named(hotel, write):
+    assert "a.json is empty" in (await hotel.cli("replay", "bookings", write("a.json", ""))).err
+
+
+async def test_failures_have_file_line_id_and_cause(hotel, write):
+    quoted = json.dumps({"messageId": "quoted\x1b", "body": '{"room": "1"}'})
+    write("a.jsonl", "\n".join([entry("m"), "", *["{oops"] * 25, quoted, entry("m", nights=2)]))
+    ran = await hotel.cli("replay", "bookings", "a.jsonl", "--json")
+    assert "a.jsonl:3: Unreadable: Invalid JSON at column 2" in ran.err
+    assert re.search(r"a.jsonl:28: Malformed \(message quoted\\x1b\): .* bodyText", ran.err)
+    assert "5 more" in ran.err
+    last = ran.json["failures"][-1]
+    assert (ran.code, last["line"], last["message_id"], last["reason"]) == (1, 29, "m", "FingerprintMismatch")
+
+
+async def test_an_exception_in_the_handler_is_located(hotel, write):
+    write("a.jsonl", entry("good") + "\n" + entry("bad", "2", fault="Failed"))
+    report = await hotel.cli.json("replay", "bookings", "a.jsonl", code=1)
+    [failure] = report["failures"]
+    assert (report["processed"], failure["line"], "KeyError in tests.support.hotel.book" in failure["cause"]) == (
+        1,
+        2,
+        True,
+    )
+
+
+@pytest.mark.parametrize("journal", ["a.jsonl", "b.jsonl", "c.avro", "missing/journal"])
+async def test_a_wrong_journal_is_refused_and_nothing_is_changed(hotel, write, journal):
+    files = {"a.jsonl": entry("a").encode(), "b.jsonl": entry("b").encode(), "c.avro": captured([])}
+    paths = [write(*each) for each in files.items()]
+    assert journal in (await hotel.cli.json("replay", "bookings", "--journal", journal, "b.jsonl", code=2))["error"]
+    assert ({path.name: path.read_bytes() for path in paths}, await hotel.nights("1")) == (files, 0)
+
+
+async def test_a_journal_does_not_apply_to_another_target(hotel, write):
+    command = "replay", "bookings", write("a.jsonl", entry("a")), "--journal", "journal"
+    await hotel.cli.json(*command)
+    hotel.cli.file = hotel.cli.file.with_name("production.json")
+    assert (await hotel.cli.json(*command))["duplicates"] == 1
+
+
+async def test_a_code_page_is_never_guessed(hotel, write):
+    command = "replay", "bookings", write("a.jsonl", entry("m", "é").encode("cp1252"))
+    assert "--encoding" in (await hotel.cli(*command)).err
+    await hotel.cli.json(*command, "--encoding", "hex", code=2)
+    await hotel.cli.json(*command, "--encoding", "cp1252")
+    assert await hotel.nights("é") == 1
+
+
+def long(number):
+    fastavro.schemaless_writer(out := io.BytesIO(), "long", number)
+    return out.getvalue()
+
+
+def avro(data, codec="deflate", size=None, schema=SCHEMA):
+    fastavro.writer(header := io.BytesIO(), schema, [], codec=codec, sync_marker=b"S" * 16)
+    return header.getvalue() + long(1) + long(size or len(data)) + data + b"S" * 16
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="Run on Linux: the memory limit needs `ulimit -v`")
+def test_oversized_input_is_refused_within_one_gibibyte(write, tmp_path):
+    deflate = zlib.compressobj(wbits=-15)
+    mebibyte = deflate.compress(bytes(2**20)) + deflate.flush(zlib.Z_FULL_FLUSH)
+    nulls = SCHEMA | {"fields": [{"name": "x", "type": {"type": "array", "items": "null"}}, *SCHEMA["fields"]]}
+    objects = '{"body": [' + "{}," * 20_000_000 + "{}]}"
+    cases = {
+        "declared.avro": (avro(b"xx", "null", 2**40), "larger than 64 MiB"),
+        "expanding.avro": (avro(mebibyte * 1536), "larger than 64 MiB"),
+        "corrupt.avro": (avro(b"\xff" * 4), "corrupt"),
+        "string.avro": (avro(long(1) + long(2**40), "null"), "corrupt"),
+        "nulls.avro": (avro(long(2**40), "null", schema=nulls), "schema"),
+        "map.avro": (avro(bytes(3) + long(2**40) + bytes(2**20), "null"), "too many properties"),
+        "line.jsonl": (objects, "longer than"),
+        "array.json": (f"[{objects}]", "longer than"),
+    }
+    paths = [tmp_path / write(name, content) for name, (content, _) in cases.items()]
+    options = "--app", "tests.support.hotel:app", "--settings", tmp_path / write("settings", '{"Values": {}}'), "--json"
+    capped = "sh", "-c", 'ulimit -v 1048576; ulimit -t 20; exec "$@"', "sh", sys.executable, "-m", "shared.cli"
+    ran = subprocess.run(  # noqa: S603
+        [*capped, *options, "replay", "doors/$Default", *paths], cwd=ROOT, capture_output=True, check=False
+    )
+    for path in paths:
+        path.unlink()
+    assert (ran.returncode, b"Traceback" in ran.stderr) == (1, False), ran.stderr
+    for failure, (_, cause) in zip(json.loads(ran.stdout)["failures"], cases.values(), strict=True):
+        assert cause in failure["cause"]
+
+
+async def test_a_dry_run_names_a_missing_message_and_a_replay_processes_it(hotel, write):
+    replay = "replay", "bookings", write("a.jsonl", entry("b-17", room="12", nights=2))
+    runs = [await hotel.cli(*replay, "--dry-run"), await hotel.cli(*replay, "--journal", "replay.journal")]
+    assert ([ran.code for ran in runs], await hotel.nights("12")) == ([1, 0], 2)
+    assert "a.jsonl:1: Missing (message b-17): Not previously processed." in runs[0].err
+
+
+PAGE = (ROOT / "docs/replay.md").read_text()
+
+
+def test_the_guide_names_every_field_of_an_entry():
+    assert all(f"`{name}`" in PAGE for name in (*FIELDS, *IGNORED))
+
+
+async def test_a_session_that_a_replay_blocks_is_named_with_its_remedy(hotel, write):
+    write("a.jsonl", "\n".join([entry("bad", nights="many"), entry("behind"), entry("good", room="2")]))
+    assert (await hotel.cli.json("replay", "bookings", "a.jsonl", code=1))["blocked_sessions"] == []
+    for options, verb, blocked in ((["--dry-run"], "would block: 1", []), ([], "has blocked: 1", ["stays:1"])):
+        ran = await hotel.cli("replay", "stays", "a.jsonl", *options)
+        assert (verb in ran.err, "sessions unblock stays:1 --why REASON" in ran.err) == (True, True), ran
+        assert [each["name"] for each in (await hotel.cli("sessions", "list", "--json")).json["items"]] == blocked
+
+
+async def test_a_function_or_source_stands_for_its_consumer(hotel, write):
+    write("a.jsonl", entry("m"))
+    for name, processed in (("billing", 1), ("news", 0), ("news/billing", 0)):
+        assert (await hotel.cli.json("replay", name, "a.jsonl"))["processed"] == processed

@@ -1,0 +1,165 @@
+"""A group's command selects only the messages for which its advice is right, and takes explicit names."""
+
+from dataclasses import replace
+from datetime import UTC, datetime, timedelta
+from unittest.mock import AsyncMock, Mock
+
+import pytest
+from azure.servicebus import ServiceBusMessage
+
+from shared.idempotency import Delivery, Effect, Processed
+from shared.operations.status.problems import FAILING, Inspection, Live, Problem
+from shared.operations.stuck_work.pending import Step
+from tests.operations.history.test_history import reject
+from tests.support.hotel import booking
+from tests.support.terminal import WHY, run, with_reason
+
+
+async def dead_letter(hotel, reason, *messages, queue="bookings"):
+    """Dead-letter messages with one description, as earlier code did."""
+    bus = hotel.services.service_bus()
+    async with bus.get_queue_sender(queue) as sender, bus.get_queue_receiver(queue) as receiver:
+        for message in messages:
+            await sender.send_messages(message)
+            await receiver.dead_letter_message(*await receiver.receive_messages(1, 30), reason, "Field required")
+
+
+def bookings(*nights):
+    return [ServiceBusMessage(booking("1", nights=each), message_id=f"m{at}") for at, each in enumerate(nights)]
+
+
+async def groups(hotel):
+    return (await hotel.cli.json("status", code=1))["groups"]
+
+
+async def commands(hotel):
+    """Return each group's size and command."""
+    found = [(each["count"], " ".join(each["next_step"]["arguments"][1:])) for each in await groups(hotel)]
+    return [(count, command.removesuffix(" --why REASON")) for count, command in found]
+
+
+@pytest.mark.parametrize(
+    ("reason", "nights", "expected"),
+    [
+        ("Malformed", [1, 1], [(2, "resubmit --consumer bookings --reason Malformed")]),
+        ("Malformed", ["x", "x"], [(2, "resubmit bookings:1 --body FILE")]),
+        ("Malformed", [1, "x", 1], [(2, "resubmit bookings:1 bookings:3"), (1, "resubmit bookings:2 --body FILE")]),
+        ("TooLarge", [1], [(1, "discard bookings:1")]),
+        ("TooLarge", [1, 1], [(2, "show bookings:1")]),
+    ],
+)
+async def test_messages_with_one_cause_are_grouped_by_what_they_need(hotel, reason, nights, expected):
+    await dead_letter(hotel, reason, *bookings(*nights))
+    assert await commands(hotel) == expected
+
+
+async def test_a_message_whose_id_the_code_now_finds_is_resubmitted_unchanged(hotel):
+    with_id = ServiceBusMessage(booking("1"), partition_key="1", application_properties={"Reference": "r"})
+    await dead_letter(hotel, "NoStableKey", with_id, ServiceBusMessage(booking("1"), partition_key="1"), queue="agency")
+    assert await commands(hotel) == [(1, "resubmit agency:1"), (1, "resubmit agency:2 --property Reference=VALUE")]
+
+
+async def test_a_group_is_not_resubmitted_beyond_retention(hotel, monkeypatch):
+    monkeypatch.setattr("shared.operations.failed_messages.remedies.retention_of", lambda _: timedelta(microseconds=1))
+    await dead_letter(hotel, "Refused", *bookings(1, 1))
+    assert await commands(hotel) == [(2, "show bookings:1")]
+    assert "--beyond-retention" in (await hotel.cli("dead-letters", "show", "bookings:1")).out
+
+
+async def test_the_names_and_the_examined_messages_are_limited(hotel, monkeypatch):
+    monkeypatch.setattr("shared.operations.failed_messages.grouping.MAX_NAMES_SHOWN", 2)
+    monkeypatch.setattr("shared.operations.status.report.MAX_EXAMINED", 4)
+    await dead_letter(hotel, "Malformed", *bookings("x", 1, 1, 1, "x"))
+    assert (await commands(hotel))[1] == (4, "resubmit bookings:2 bookings:3")
+
+
+async def test_calls_in_doubt_are_resolved_together_but_only_if_every_name_is_valid(hotel):
+    for room in "123":
+        await reject(hotel, booking(room, fault="Uncertain"), f"m{room}")
+    [group] = await groups(hotel)
+    _, _, *names, effect, _, _, _ = group["next_step"]["otherwise"]["arguments"]
+    for words in (["missing", effect, "--not-done"], [effect, "--done", '{"chargeId": "9"}']):
+        await hotel.cli.json("effects", "resolve", *names, *words, *WHY, code=2)
+    assert (await hotel.cli.json("audit", "list"))["actions"] == []
+
+    changed = await hotel.cli.json("effects", "resolve", *names[:2], "m1", effect, "--not-done", *WHY)
+    assert [each["message_id"] for each in changed["items"]] == ["m1", "m2"]
+    assert (await commands(hotel))[-1] == (2, "resubmit bookings:1 bookings:2")
+    changed = await hotel.cli.json("effects", "resolve", names[2], effect, "--not-done", *WHY)
+    assert changed.keys() == {"target", "dry_run", "name", "message_id", "outcome", "notes"}
+    assert await commands(hotel) == [(3, "resubmit --consumer bookings --reason Uncertain")]
+    assert "unknown outcome" not in (await hotel.cli("status")).out
+
+
+async def test_a_skipped_message_names_the_command_that_lifts_its_stored_refusal(hotel):
+    name = await reject(hotel, booking("7", fault="Declined"))
+    [result] = (await hotel.cli.json("dead-letters", "resubmit", name, *WHY, code=1))["results"]
+    assert "stored refusal" in result["detail"]
+    await hotel.cli.json(*with_reason(result["detail"].split("`")[1].split()))
+    await hotel.cli.json("dead-letters", "resubmit", name, *WHY)
+
+
+async def test_the_reason_why_a_result_was_not_stored_is_shown(hotel, monkeypatch):
+    async def charge(key):
+        return object()
+
+    async def handler(message, work):
+        await work.effect("charge", charge)
+
+    consumer = replace(hotel.services.consumers["bookings"].consumer, handler=handler, effects=[Effect(name="charge")])
+    await consumer.consume(Delivery(source="bookings", message_id="m", body=booking("7")))
+    monkeypatch.setattr(
+        "shared.operations.stuck_work.effects.datetime", Mock(now=lambda zone: datetime.now(zone) + timedelta(1))
+    )
+    [item] = (await hotel.cli.json("effects", "list", code=1))["items"]
+    assert item["calls"][0]["detail"] in (await hotel.cli("status")).out
+
+
+@pytest.mark.parametrize(
+    ("fault", "action", "options"),
+    [("Declined", "lift", ()), ("Unaccounted", "close", ()), ("Uncertain", "resolve", ("charge", "--not-done"))],
+)
+@pytest.mark.parametrize("id", ["m", "bookings:1"])
+async def test_a_call_is_found_by_an_id_of_its_message(hotel, id, fault, action, options):
+    await reject(hotel, booking("7", fault=fault))
+    assert (await hotel.cli.json("effects", action, id, *options, *WHY))["message_id"] == "m"
+
+
+async def test_a_prefix_or_an_id_of_several_calls_changes_nothing(hotel):
+    for consumer in ("bookings", "stays"):
+        await hotel.deliver(booking("7", fault="Unaccounted"), "m", consumer)
+    first, _ = (await hotel.cli.json("effects", "list", code=1))["items"]
+    for id, error in (("m", "ambiguous"), (first["name"][:12], "not found"), ("7", "not found")):
+        assert error in (await hotel.cli.json("effects", "lift", id, *WHY, code=2))["error"]
+
+
+async def test_a_session_is_found_by_the_message_that_it_waits_for(hotel):
+    await hotel.deliver(booking("1", fault="Refused"), "m", "stays")
+    assert (await hotel.cli.json("sessions", "unblock", "m", *WHY))["name"] == "stays:1"
+    assert isinstance(await hotel.deliver(booking("1"), "next", "stays"), Processed)
+
+
+async def test_a_successor_is_found_by_its_function(hotel):
+    name = await hotel.park(booking("1"), "e1", consumer="old-portal")
+    await hotel.cli.json("parked", "resubmit", name, "--to", "billing", *WHY)
+    assert hotel.bus.statistics()["topics"]["news"]["subscriptions"]["billing"]["active"] == 1
+
+
+async def test_an_uncommitted_message_is_not_listed_while_it_is_listed_as_failing(hotel, monkeypatch):
+    for id in ("m1", "m2", "m3"):
+        await hotel.deliver(booking(id, fault="Uncertain"), id)
+    await hotel.cli.json("effects", "resolve", "m1", "m2", "m3", "charge", "--not-done", *WHY)
+    failing = Problem("bookings", FAILING, 2, datetime.now(UTC), "Down.", Step("Wait.", ("doctor",)), "m1", ["m3"])
+    monkeypatch.setattr(Inspection, "live", AsyncMock(return_value=Live([failing])))
+    monkeypatch.setattr(
+        "shared.operations.stuck_work.effects.datetime", Mock(now=lambda zone: datetime.now(zone) + timedelta(1))
+    )
+    listed = [(each["reason"], each["count"], each["message_id"]) for each in await groups(hotel)]
+    assert listed == [("failing", 2, "m1"), ("uncommitted message", 1, "m2")]
+
+
+async def test_without_any_connection_status_prints_one_error(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    ran = await run("--app", "tests.support.hotel:app", "status")
+    [error] = ran.err.splitlines()
+    assert (ran.code, len(ran.out.splitlines()), "Start `idempotent-consumers dev`" in error) == (2, 1, True)

@@ -1,0 +1,125 @@
+"""Once the cause of an incident is fixed, the commands that `status` prints repair all of its messages."""
+
+import asyncio
+import json
+import re
+import shlex
+import socket
+from contextlib import AsyncExitStack
+from dataclasses import replace
+from datetime import timedelta
+from types import SimpleNamespace
+
+import pytest
+from aiohttp import web
+from azure.servicebus import ServiceBusMessage
+
+from shared.idempotency import Busy, Delivery, Rejected, TransientFailure
+from shared.transports.resubmission import as_first_sent
+from tests.operations.incident_app import causes, guide
+from tests.support.terminal import run, with_reason
+
+APP = "tests.operations.incident_app:app"
+ACCOUNTS = [f"a{number:02}" for number in range(25)]
+
+
+class Incident:
+    """Plays the producer, the Functions host and a provider that has no look-up and ignores idempotency keys."""
+
+    def __init__(self, hotel, exits):
+        self.hotel, self.charged, self._exits = hotel, [], exits
+        self._consumer = hotel.services.consumers["orders"].consumer
+        self._socket = exits.enter_context(socket.socket())
+        self._socket.bind(("127.0.0.1", 0))  # It refuses connections until the provider listens.
+        guide.payments_url = SimpleNamespace(value=f"http://127.0.0.1:{self._socket.getsockname()[1]}")
+
+    async def begin(self, cause):
+        causes.add(cause)
+        if cause == "handler bug":  # Skip the hour for which a bug that affects every message is retried.
+            holding = replace(self._consumer.holding, longest=timedelta(microseconds=1))
+            self._consumer = replace(self._consumer, holding=holding)
+        if cause != "outage":
+            await self._start_provider()
+        bodies = {each: json.dumps({"account": each, "amount": 5}) for each in ACCOUNTS}
+        async with self.hotel.services.service_bus().get_queue_sender("orders") as sender:
+            await sender.send_messages([ServiceBusMessage(body, message_id=f"m-{id}") for id, body in bodies.items()])
+        await self.run_app()
+
+    async def fix(self):
+        if "outage" in causes:
+            await self._start_provider()
+        causes.clear()
+
+    async def run_app(self):
+        """Deliver and settle messages until the queue is empty."""
+        async with self.hotel.services.service_bus().get_queue_receiver("orders") as receiver:
+            while waiting := self.hotel.counts("orders")[0]:
+                messages = await receiver.receive_messages(waiting, 30)
+                await asyncio.gather(*(self._deliver(receiver, each) for each in messages))
+
+    async def _deliver(self, receiver, message):
+        properties = {name.decode(): value.decode() for name, value in (message.application_properties or {}).items()}
+        body, attempt = b"".join(message.body), message.delivery_count + 1
+        delivery = Delivery(
+            source="orders", message_id=message.message_id, body=body, attempt=attempt, properties=properties
+        )
+        try:
+            outcome = await self._consumer.consume(as_first_sent(delivery), patience=0)
+        except (TransientFailure, KeyError):
+            return await receiver.abandon_message(message)
+        if isinstance(outcome, Busy):
+            return await receiver.abandon_message(message)
+        if isinstance(outcome, Rejected):
+            return await receiver.dead_letter_message(message, outcome.reason.value, outcome.description)
+        return await receiver.complete_message(message)
+
+    async def _start_provider(self):
+        async def transfer(request):
+            if "declined call" in causes:
+                return web.Response(status=402)
+            self.charged.append((await request.json())["account"])
+            return web.json_response({"id": "t"})
+
+        provider = web.Application()
+        provider.add_routes([web.post("/transfers", transfer)])
+        runner = web.AppRunner(provider)
+        await runner.setup()
+        self._exits.push_async_callback(runner.cleanup)
+        await web.SockSite(runner, self._socket).start()
+
+
+@pytest.fixture
+async def incident(hotel):
+    async with AsyncExitStack() as exits:
+        exits.callback(causes.clear)
+        yield Incident(hotel, exits)
+
+
+@pytest.mark.parametrize(
+    ("cause", "reason", "expected"),
+    [
+        ("renamed field", "Malformed", ["resubmit"]),
+        ("outage", "MaxDeliveryCountExceeded", ["resubmit"]),
+        ("declined call", "Refused", ["lift", "resubmit"]),
+        ("handler bug", "Failed", ["resubmit"]),
+    ],
+)
+async def test_the_printed_commands_repair_the_whole_incident(hotel, incident, cause, reason, expected):
+    await incident.begin(cause)
+    assert (hotel.counts("orders"), incident.charged) == ((0, 25), [])
+    await incident.fix()
+
+    status, actions = await hotel.cli("status"), []
+    assert f"25 × {reason}" in status.out
+    while status.code and len(actions) < 3:
+        _, *words = shlex.split(re.search(r"  Next: .*\n(.*)", status.out)[1])
+        ran = await run(*with_reason(words))
+        assert ran.code == 0, ran
+        actions.append(words[5])  # It follows --app, --settings and their values, and the command.
+        await incident.run_app()
+        status = await hotel.cli("status")
+
+    assert (status.code, actions) == (0, expected), status.out
+    assert sorted(incident.charged) == ACCOUNTS
+    totals = [await hotel.services.runtime.stores["accounts"].read(each, "total") for each in ACCOUNTS]
+    assert [each.body["cents"] for each in totals] == [5] * 25

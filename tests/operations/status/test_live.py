@@ -1,0 +1,425 @@
+"""For each trigger and each way of not making progress, `status` must not be green. Healthy work must not be listed."""
+
+import asyncio
+import json
+import logging
+from contextlib import suppress
+from dataclasses import replace
+from datetime import UTC, datetime, timedelta
+from types import SimpleNamespace
+
+import aiohttp
+import azure.functions as func
+import pytest
+from aiohttp import web
+from aiohttp.test_utils import TestServer
+from azure.core.exceptions import ResourceExistsError
+from azure.eventhub import EventData
+from azure.servicebus import ServiceBusMessage
+from azure.storage.blob.aio import BlobServiceClient
+from azure.storage.queue.aio import QueueServiceClient
+
+from local.event_hubs import EventHubs
+from local.monitor import INSTRUMENTATION_KEY, Monitor
+from shared.app import IdempotentApp, Setting, Topology, declarations_of
+from shared.idempotency import (
+    Create,
+    Delivery,
+    DeliveryEnded,
+    Occurrence,
+    Processed,
+    RelayRetrying,
+    Retrying,
+    StillRunning,
+    TransientFailure,
+    UnitOfWork,
+)
+from shared.idempotency.supervision.attempt_records import AttemptRecords
+from shared.operations.doctor import app as doctor_app
+from shared.operations.doctor.checks import run_check
+from shared.operations.environment.services import Services
+from shared.operations.environment.target import find_target
+from shared.operations.errors import Gaps
+from shared.operations.failed_messages.identification import key_of
+from shared.operations.status import app_health, backlog, problems
+from shared.operations.status.message_state import attempts_of
+from shared.operations.status.report import report
+from shared.operations.text import plain
+from shared.telemetry import logs
+from tests.support.terminal import run
+
+APP = "tests.operations.status.test_live:app"
+app = IdempotentApp(database="live", topology=Topology.from_json({"queues": {"retired": {}}}))
+rooms = app.container("rooms", partition_key="/room")
+COMMON = {"container": rooms, "partition": "room"}
+app.health()
+
+
+async def book(message: dict, work: UnitOfWork) -> None:
+    work.upsert({"id": "total", "nights": message["nights"]})
+
+
+app.on_queue(
+    "orders", name="queue", function_name="queue", renamed_from="earlier", publishes=[app.queue("mail")], **COMMON
+)(book)
+app.on_queue("stays", name="session", function_name="session", sessions=True, **COMMON)(book)
+app.on_subscription("news", "billing", name="subscription", function_name="subscription", **COMMON)(book)
+app.on_event_hub("doors", name="hub", function_name="hub", **COMMON)(book)
+app.on_http("desk", name="http", function_name="http", **COMMON)(book)
+app.on_webhook("portal", name="webhook", function_name="webhook", **COMMON)(book)
+
+
+@app.on_timer("0 0 * * * *", name="timer", container=rooms)
+async def timer(message: Occurrence, work: UnitOfWork) -> None: ...
+
+
+@app.once("once", identity=lambda message: message.id)
+def send_invoice(message): ...
+
+
+@app.queue_trigger("message", "invoices", "AzureWebJobsStorage")
+def invoices(message: func.QueueMessage):
+    send_invoice(message)
+
+
+@app.service_bus_queue_trigger("message", "ServiceBusConnection", "refunds")
+@app.once("once-bus", identity=lambda message: message.message_id)
+def refunds(message: func.ServiceBusMessage): ...
+
+
+QUEUES = {"queue": "orders", "session": "stays", "once-bus": "refunds", "retired": "retired", "earlier": "earlier"}
+BROKERED = ["queue", "subscription", "session", "hub", "once", "once-bus"]
+TRIGGERS = [*BROKERED, "http", "webhook", "timer"]
+LATER = timedelta(minutes=11)
+
+
+def delivery(id, consumer="queue", **fields):
+    return Delivery(source=consumer, message_id=id, body=b'{"room": "1", "nights": 1}', **fields)
+
+
+class World(SimpleNamespace):
+    """The brokers, the store and telemetry of an app that is not running. Tests play the part of the host."""
+
+    async def status(self):
+        gaps = Gaps()
+        found = await report(self.services, gaps, self.folder)
+        assert not gaps.errors
+        return found
+
+    async def listed(self):
+        found = await self.status()
+        assert found.unknown == []
+        return {(each.owner, each.reason): each for each in found.groups}
+
+    async def send(self, name, id="m", **options):
+        if name == "hub":
+            async with self.services.runtime.clients.brokers.event_hubs().client("doors") as hub:
+                await hub.send_batch([EventData("{}")], partition_id="0")
+        elif name.startswith(("once", "invoices")) and name != "once-bus":
+            with suppress(ResourceExistsError):
+                await self.queues.create_queue(name := name.replace("once", "invoices"))
+            await self.queues.get_queue_client(name).send_message("{}")
+        elif name in BROKERED or name in QUEUES:
+            bus = self.services.service_bus()
+            async with bus.get_queue_sender(QUEUES[name]) if name in QUEUES else bus.get_topic_sender("news") as sender:
+                session = "s" if name == "session" else None
+                await sender.send_messages(ServiceBusMessage("{}", message_id=id, session_id=session, **options))
+
+    async def blob(self, container, name, data="", **metadata):
+        with suppress(ResourceExistsError):
+            await self.blobs.create_container(container)
+        await self.blobs.get_blob_client(container, name).upload_blob(data, metadata=metadata, overwrite=True)
+
+    async def hub_blob(self, kind, **metadata):
+        await self.blob("azure-webjobs-eventhub", f"{self.hub_host}/doors/$default/{kind}/0", **metadata)
+
+    async def schedule(self, due):
+        status = {"Last": datetime.now(UTC).isoformat(), "Next": due.isoformat()}
+        await self.blob("azure-webjobs-hosts", "timers/app/Host.Functions.timer/status", json.dumps(status))
+
+    async def log(self, *events):
+        """Send the records that the library logs for these events."""
+        items = []
+        for event in events:
+            self.caplog.clear()
+            logs.tell(event)
+            [record] = self.caplog.records
+            extra = vars(record).keys() - vars(logging.makeLogRecord({})).keys()
+            data = {"message": record.getMessage(), "properties": {name: str(getattr(record, name)) for name in extra}}
+            self.logged_at = max(datetime.now(UTC), self.logged_at) + timedelta(milliseconds=2)
+            envelope = {"name": "Message", "time": self.logged_at.isoformat(), "iKey": INSTRUMENTATION_KEY}
+            items.append(envelope | {"data": {"baseType": "MessageData", "baseData": data}})
+        async with aiohttp.ClientSession(raise_for_status=True) as session:
+            await session.post(f"{self.monitor.endpoint}v2.1/track", json=items)
+
+    async def fail(self, name, id="m", error=None, key=None):
+        error, subject = error or KeyError("a secret"), {"consumer": name, "delivery": delivery(id), "key": key}
+        retries = [] if name.startswith("once") else [Retrying(**subject, cause=error, delay=1)]
+        await self.log(*retries, DeliveryEnded(**subject, attempt_id=None, outcome=None, error=error, seconds=1))
+
+    async def abandon(self, times):
+        async with self.services.service_bus().get_queue_receiver("orders") as receiver:
+            for _ in range(times):
+                await receiver.abandon_message(*await receiver.receive_messages(1, 10))
+
+    async def leave_attempt_record(self, name):
+        await AttemptRecords(self.services.runtime.stores["rooms"], name, name).record_if_first()
+
+    def write_settings(self, url=True, **values):
+        content = {"Values": self.settings | values, "AppUrl": url and str(self.server.make_url(""))}
+        (self.folder / "settings.json").write_text(json.dumps(content))
+        return find_target(self.folder, {}, self.folder / "settings.json")
+
+
+@pytest.fixture
+async def world(hotel, azurite, tmp_path, monkeypatch, caplog):
+    caplog.set_level(logging.INFO, "idempotency")
+    topology = declarations_of(app).topology.to_json()
+    hotel.bus.extend({"queues": {"refunds": {}, "earlier": {}}})
+    world = World(folder=tmp_path, caplog=caplog, later=timedelta(), logged_at=datetime.now(UTC), bus=hotel.bus)
+    world.answer, world.meanwhile = (200, '{"status": "ok"}'), []
+
+    async def pause():
+        for action in world.meanwhile:
+            await action()
+
+    async def health(_):
+        if world.answer is None:
+            await asyncio.Event().wait()
+        return web.Response(status=world.answer[0], text=world.answer[1])
+
+    monkeypatch.setattr(backlog, "pause", pause)
+    monkeypatch.setattr(problems, "clock", lambda: datetime.now(UTC) + world.later)
+    (site := web.Application()).router.add_get("/api/health", health)
+    async with (
+        EventHubs.serving(topology) as hubs,
+        Monitor.serving(directory=tmp_path) as world.monitor,
+        TestServer(site) as world.server,
+        QueueServiceClient.from_connection_string(azurite) as world.queues,
+        BlobServiceClient.from_connection_string(azurite) as world.blobs,
+    ):
+        world.hub_host = hubs.connection_string.split("/")[2].partition(";")[0]
+        world.settings = hotel.cli.settings | {
+            "EventHubConnection": hubs.connection_string,
+            "APPLICATIONINSIGHTS_CONNECTION_STRING": world.monitor.connection_string,
+        }
+        world.services = Services.of(app, world.write_settings())
+        await world.schedule(datetime.now(UTC) + timedelta(days=1))
+        yield world
+        await world.services.close()
+        async for queue in world.queues.list_queues():
+            await world.queues.delete_queue(queue.name)
+        for name in ("azure-webjobs-eventhub", "azure-webjobs-hosts"):
+            if await (container := world.blobs.get_container_client(name)).exists():
+                await container.delete_container()
+
+
+async def test_every_trigger_that_fails_is_listed_with_its_cause_until_it_succeeds(world):
+    for name in TRIGGERS:
+        await world.send(name)
+        await world.fail(name)
+    listed = await world.listed()
+    assert {key: each.description for key, each in listed.items()} == {
+        (name, "failing"): "KeyError. Message m." for name in TRIGGERS
+    }
+    events = await attempts_of(world.services, {"m"}, Gaps())
+    assert {(each.consumer, each.what) for each in events} == {(name, "failing") for name in TRIGGERS}
+    ended = {"delivery": delivery("m"), "key": None, "attempt_id": None, "error": None, "seconds": 1}
+    await world.log(*(DeliveryEnded(consumer=name, outcome=Processed(None), **ended) for name in TRIGGERS))
+    assert await world.listed() == {}
+    assert {each.what for each in await attempts_of(world.services, {"m"}, Gaps())} == {"attempt failed"}
+
+
+async def test_every_backlog_that_nothing_reads_is_listed_once_it_is_old(world):
+    for name in (*BROKERED, "retired", "earlier"):
+        await world.send(name)
+    await world.schedule(datetime.now(UTC))
+    assert await world.listed() == {}
+    world.later = LATER
+    world.services.target.settings["AzureWebJobs.queue.Disabled"] = "true"
+    listed = await world.listed()
+    stalled = {(name, "stalled") for name in (*BROKERED, "timer")}
+    assert listed.keys() == stalled | {("retired", "not read"), ("earlier", "not read")}
+    assert "AzureWebJobs.queue.Disabled disables" in listed["queue", "stalled"].description
+
+
+async def test_a_stall_and_its_failing_message_are_one_problem_and_each_exception_is_another(world):
+    for name in ("hub", "queue"):
+        await world.send(name)
+        await world.fail(name, error=TransientFailure("Account 17 is closed."))
+    await world.fail("queue", "n", TransientFailure("Account 18 is closed."))
+    await world.fail("queue", "o", ValueError())
+    behind = {"delivery": delivery("behind"), "key": None, "attempt_id": None, "outcome": None, "seconds": 1}
+    await world.log(DeliveryEnded(consumer="hub", error=TransientFailure(""), **behind))
+    world.later = LATER
+    assert sorted((each.owner, each.count, each.description) for each in (await world.status()).groups) == [
+        ("hub", 1, "TransientFailure: Account 17 is closed. Message m. 1 event waiting in partition 0 of doors."),
+        ("queue", 1, "ValueError. Message o."),
+        ("queue", 2, "TransientFailure: Account 17 is closed. The oldest is message m. 1 message waiting in orders."),
+    ]
+
+
+async def test_a_failing_event_shows_how_many_wait_behind_it(world):
+    async def description():
+        return (await world.listed())["hub", "failing"].description
+
+    await world.send("hub")
+    await world.fail("hub")
+    assert await description() == "KeyError. Message m."
+    await world.hub_blob("ownership", ownerid="host")
+    for _ in range(21):
+        await world.send("hub")
+    assert await description() == "KeyError. Message m. Up to 21 events wait behind it."
+
+
+def test_a_partition_that_has_advanced_since_a_failure_is_not_held_up():
+    failed_at = datetime.now(UTC)
+    unread = [backlog.Unread(failed_at - LATER, 3), backlog.Unread(failed_at + LATER, 50)]
+    assert backlog.Backlog(unread=unread).held_up_by(failed_at) == 3
+
+
+async def test_crashes_hangs_poison_messages_and_the_relay_are_listed(world):
+    for name in ("queue", "hub", "session", "invoices-poison"):
+        await world.send(name)
+    await world.abandon(2)
+    for name in ("queue", "hub", "subscription"):  # The subscription's message has been rejected since.
+        await world.leave_attempt_record(name)
+    await world.fail("once")
+    body = {"id": "outbox-a", "type": "outbox", "destination": "mail", "unsent": datetime.now(UTC).timestamp()}
+    await world.services.runtime.stores["rooms"].commit("1", [Create("outbox-a", body)])
+    await world.log(
+        StillRunning(consumer="session", delivery=delivery("m"), key=None, seconds=480, waiting_at="app.book, line 3"),
+        RelayRetrying(
+            container="rooms", destination="mail", waiting=1, refusal=None, cause=TransientFailure("No route")
+        ),
+    )
+    world.later = timedelta(minutes=1)
+    listed = await world.listed()
+    assert {key: each.description.partition(".")[0][:20] for key, each in listed.items()} == {
+        ("queue", "crashing the worker"): "A worker ended while",
+        ("hub", "crashing the worker"): "A worker ended while",
+        ("session", "failing"): "The handler is still",
+        ("once", "in the poison queue"): "KeyError",
+        ("mail", "relay failing"): "TransientFailure: No",
+    }
+
+
+@pytest.mark.parametrize("own", [0, 1])
+async def test_a_failing_relay_is_not_charged_with_foreign_messages(world, own):
+    body = {"type": "outbox", "destination": "mail", "unsent": datetime.now(UTC).timestamp()}
+    foreign = {"unsent": 1, "outboxOwner": {"deployment": "other/", "target": "other/mail", "leases": "other"}}
+    writes = [Create("outbox-a", body | foreign), *[Create("outbox-b", body)] * own]
+    await world.services.runtime.stores["rooms"].commit("1", writes)
+    await world.log(
+        RelayRetrying(container="rooms", destination="mail", waiting=1, refusal=None, cause=TransientFailure("Down"))
+    )
+    counts = {reason: each.count for (_, reason), each in (await world.listed()).items()}
+    assert counts == {"foreign outbox message": 1} | ({"relay failing": 1} if own else {})
+
+
+async def test_busy_consumers_scheduled_messages_and_unlogged_successes_are_not_problems(world):
+    soon = datetime.now(UTC) + timedelta(days=1)
+    await world.send("session", scheduled_enqueue_time_utc=soon)
+    await world.fail("session")  # It has left the queue.
+    consumer = world.services.consumers["http"].consumer
+    await world.fail("http", key=key_of(consumer, delivery("m")).digest)
+    await consumer.consume(delivery("m"))
+    for name in ("queue", "retired", "hub", "hub"):
+        await world.send(name)
+
+    async def read():
+        async with world.services.service_bus().get_queue_receiver("retired") as receiver:
+            for message in await receiver.receive_messages(1, 10):
+                await receiver.complete_message(message)
+        await world.hub_blob("checkpoint", sequencenumber="0")
+
+    async def once():
+        if world.meanwhile.count(once):
+            world.reading = getattr(world, "reading", None) or asyncio.ensure_future(read())
+            await world.reading
+
+    world.later, world.meanwhile = LATER, [once]
+    busy = world.services.consumers["queue"].consumer
+    clock = SimpleNamespace(now=problems.clock, monotonic=busy.clock.monotonic, sleep=busy.clock.sleep)
+    await replace(busy, clock=clock).consume(delivery("other"))
+    rooms = world.services.queries("rooms")
+    processed, queries = rooms.processed_since, world.services.queries
+    rooms.processed_since = lambda since, *rest: processed(since - LATER, *rest)  # The store stamps the real time.
+    world.services.queries = lambda name: rooms if name == "rooms" else queries(name)
+    assert await world.listed() == {}
+
+
+async def test_a_stopped_hub_reader_is_found_although_events_keep_arriving(world, monkeypatch):
+    await world.send("hub")
+    first = datetime.now(UTC)
+    await world.send("hub")
+    monkeypatch.setattr(problems, "clock", lambda: first + backlog.STALLED_AFTER)
+    assert (await world.listed())["hub", "stalled"].count == 2
+
+
+async def test_what_cannot_be_checked_is_unknown_and_keeps_the_exit_code(world):
+    command = ("--app", APP, "--settings", world.folder / "settings.json", "status")
+    assert "Nothing needs attention" in (await run(*command)).out
+    world.write_settings(url=None, APPLICATIONINSIGHTS_CONNECTION_STRING="", EventHubConnection="")
+    ran = await run(*command)
+    assert (ran.code, "Nothing needs attention" in ran.out) == (0, False)
+    assert all(each in ran.out for each in ("failing messages: Application Insights", "hub: Cannot connect", "AppUrl"))
+    await world.send("queue")
+    await world.abandon(2)
+    ran = await run(*command, "--json")
+    assert (ran.code, [each["reason"] for each in ran.json["groups"]], len(ran.json["unknown"])) == (1, ["failing"], 3)
+
+
+async def test_status_names_the_setting_without_which_it_sees_no_failures(world):
+    world.write_settings(PYTHON_APPLICATIONINSIGHTS_ENABLE_TELEMETRY="false")
+    ran = await run("--app", APP, "--settings", world.folder / "settings.json", "status", "--json")
+    assert ran.json["unknown"] == [
+        "failing messages: Application Insights: the settings lack PYTHON_APPLICATIONINSIGHTS_ENABLE_TELEMETRY=true."
+    ]
+
+
+async def test_doctor_and_status_ask_the_app(world):
+    [check] = doctor_app.checks(world.services, world.folder)
+    for world.answer, line in {
+        (200, '{"status": "ok"}'): "ok ",
+        (200, "<html>Sign in</html>"): "? ",
+        (401, ""): "? ",
+        (403, "Error 403 - This web app is stopped."): "BAD ",
+        (404, ""): "BAD ",
+        (502, "[1]"): "BAD ",
+        (503, '{"status": "unavailable", "reason": "SettingsError"}'): "BAD ",
+    }.items():
+        assert str(await run_check(world.services, check)).startswith(line), world.answer
+    assert "setting is missing" in (await world.listed())["the app", "unhealthy"].description
+    world.services.runtime.declarations = replace(world.services.runtime.declarations, endpoints={})
+    assert "not checked. The app has no health route. Add `app.health()`" in str(await run_check(world.services, check))
+
+
+@pytest.mark.parametrize(
+    ("settings", "text"),
+    [
+        ({}, "MaxRefund: Expected a valid value, but the setting is missing or empty."),
+        ({"MaxRefund": "5"}, "The app's log names it. http"),
+        ({"Archive__accountName": "in-azure"}, "does not provide: MaxRefund."),
+    ],
+)
+async def test_doctor_names_the_setting_that_makes_the_app_unhealthy(world, settings, text):
+    world.answer = (503, '{"status": "unavailable", "reason": "SettingsError"}')
+    declarations = replace(declarations_of(app), settings={"MaxRefund": Setting("MaxRefund")})
+    services = Services.of(declarations, world.write_settings(**settings))
+    [check] = doctor_app.checks(services, world.folder)
+    finding = await run_check(services, check)
+    await services.close()
+    assert str(finding).startswith("BAD  health: An app setting is missing")
+    assert text in finding.detail
+    assert plain(finding) == {"check": "the app is healthy", "verdict": "failed", "detail": finding.detail}
+
+
+async def test_only_a_stopped_app_is_explained_by_the_output_of_dev(world, monkeypatch):
+    world.services.target, world.answer = replace(world.services.target, name="local dev"), None
+    with monkeypatch.context() as patch:
+        patch.setattr(app_health, "TIMEOUT", 0.05)
+        state, text = await app_health.ask_app(world.services, {})
+    assert (state, "may be blocked" in text, "`dev`" in text) == (app_health.State.FAILED, True, False)
+    await world.server.close()
+    assert "The output of `dev` says why" in (await app_health.ask_app(world.services, {}))[1]

@@ -1,0 +1,279 @@
+"""What an operator sees of `once` functions, and how stopped keys and parked messages are handled."""
+
+import asyncio
+import base64
+import json
+import re
+import sys
+from dataclasses import replace
+from datetime import timedelta
+from types import SimpleNamespace
+from uuid import uuid4
+
+import azure.functions as func
+import pytest
+from azure.data.tables.aio import TableServiceClient
+from azure.functions.servicebus import ServiceBusMessage
+from azure.servicebus.aio import ServiceBusClient
+from azure.storage.queue.aio import QueueClient
+
+from local.cosmos.service import Cosmos
+from local.service_bus import ServiceBus
+from shared.app import IdempotentApp, Runtime
+from shared.idempotency import Claims
+from shared.operations.environment.services import Services
+from shared.operations.environment.sources import Kind, Source, connected
+from shared.operations.environment.target import Target
+from shared.operations.status.queues import queue_client
+from tests.support.terminal import WHY, Terminal, with_reason
+
+TOPOLOGY = {"database": "shop", "queues": {"refunds": {}}, "containers": {"keys": {"partitionKeyPath": "/owner"}}}
+
+
+ID_FIELD = "id"
+
+
+class Crash(BaseException):
+    pass
+
+
+def invoice_id(message):
+    return json.loads(message.get_body())[ID_FIELD]
+
+
+def declare(runs):
+    app = IdempotentApp(database="shop")
+
+    def work(body):
+        runs.append(body)
+        if body.get("crash") and runs.count(body) == 1:
+            raise Crash
+        if body.get("fail") and runs.count(body) == 1:
+            raise TimeoutError
+
+    @app.queue_trigger("message", "%InvoiceQueue%", "Mail")
+    @app.once("mail", identity=invoice_id, in_doubt="stop")
+    def mail(message: func.QueueMessage):
+        work(message.get_json())
+
+    @app.service_bus_queue_trigger("message", "Bus", "refunds")
+    @app.once("refund", identity=invoice_id, in_doubt="stop", container=app.container("keys", partition_key="/owner"))
+    def refund(message: func.ServiceBusMessage):
+        work(json.loads(message.get_body()))
+
+    @app.once("item", identity=lambda item: item["id"], in_doubt="stop")
+    def ship(item):
+        work(item)
+        return "first"
+
+    @app.queue_trigger("message", "%InvoiceQueue%", "Mail")
+    @app.blob_output("$return", "receipts/a", "Mail")
+    @app.once("pay", identity=invoice_id, in_doubt="stop_on_error")
+    def pay(message: func.QueueMessage):
+        work(message.get_json())
+        return bytes(300_000)
+
+    return app, {"mail": mail, "refund": refund, "item": ship, "pay": pay}
+
+
+@pytest.fixture
+async def shop(azurite, tmp_path, monkeypatch):
+    (topology := tmp_path / "topology.json").write_text(json.dumps(TOPOLOGY))
+    async with TableServiceClient.from_connection_string(azurite) as tables:
+        async for table in tables.list_tables():
+            await tables.delete_table(table.name)
+    runs, once = [], Runtime.once
+    app, functions = declare(runs)
+    app.get_functions()
+    monkeypatch.setitem(sys.modules, "once_shop", SimpleNamespace(app=app))
+    claims = Claims(lease=timedelta(seconds=0.2), skew=timedelta())
+    monkeypatch.setattr(Runtime, "once", lambda *args: replace(once(*args), claims=claims))
+
+    async def deliver(name, **body):
+        text, fields = json.dumps(body).encode(), {"application_properties": {"region": "eu"}, "user_properties": {}}
+        message = {
+            "mail": func.QueueMessage(id=str(uuid4()), body=text),
+            "pay": func.QueueMessage(id="redelivered", body=text),
+            "refund": ServiceBusMessage(body=text, message_id="m", subject="Refund", **fields),
+            "item": body,
+        }[name]
+        try:
+            return await asyncio.to_thread(functions[name], message)
+        except Crash:
+            return "crashed"
+
+    async with (
+        ServiceBus.serving(topology) as bus,
+        Cosmos.serving(topology=topology) as cosmos,
+        QueueClient.from_connection_string(azurite, uuid4().hex) as queue,
+    ):
+        await queue.create_queue()
+        settings = {"AzureWebJobsStorage": azurite, "CosmosConnection": cosmos.connection_string}
+        settings |= {"AzureWebJobsMail": azurite, "InvoiceQueue": queue.queue_name, "Bus": bus.connection_string}
+        for name, value in settings.items():
+            monkeypatch.setenv(name, value)
+
+        async def queued(name):
+            if name == "mail":
+                return [json.loads(base64.b64decode(each.content)) for each in await queue.peek_messages(32)]
+            async with ServiceBusClient.from_connection_string(bus.connection_string) as client:
+                messages = await client.get_queue_receiver("refunds").peek_messages(32)
+            assert all(
+                (each.subject, each.application_properties) == ("Refund", {b"region": b"eu"}) for each in messages
+            )
+            return [json.loads(str(each)) for each in messages]
+
+        yield SimpleNamespace(
+            cli=Terminal(tmp_path, settings, "once_shop:app"), runs=runs, deliver=deliver, queued=queued
+        )
+        if app._runner:
+            await asyncio.to_thread(app._runner.close)
+
+
+async def stop(shop, name):
+    """Crash the function and deliver its message again. Return the stopped key and the parked message."""
+    assert await shop.deliver(name, id="a", crash=True) == "crashed"
+    assert await shop.deliver(name, id="a", crash=True) is None
+    [key] = (await shop.cli.json("status", code=1))["groups"]
+    [parked] = key["related"]
+    assert (key["owner"], key["reason"], parked["reason"], len(shop.runs)) == (name, "in-doubt call", "Uncertain", 1)
+    [item] = (await shop.cli.json("effects", "list", code=1))["items"]
+    assert f"effects resolve {item['name']} {name} --done RESULT" in json.dumps(key["next_step"])
+    return item["name"], parked
+
+
+async def test_the_commands_work_before_the_table_exists(shop):
+    assert (await shop.cli("status")).code == 0
+    assert "No record found" in (await shop.cli("explain", "a")).out
+    assert "table OnceKeys is accessible" in (doctor := await shop.cli("doctor")).out
+    assert doctor.code == 0, doctor
+
+
+@pytest.mark.parametrize("name", ["mail", "refund", "item"])
+async def test_explain_finds_a_finished_key(shop, name):
+    await shop.deliver(name, id="a")
+    [event] = (await shop.cli.json("explain", "a"))["events"]
+    assert (event["who"], event["what"]) == (name, "processed")
+    assert (await shop.cli("status")).code == 0
+
+
+@pytest.mark.parametrize("name", ["mail", "refund"])
+async def test_work_that_was_not_done_is_resubmitted_and_runs(shop, name):
+    key, _ = await stop(shop, name)
+    resubmit = ("parked", "resubmit", "--consumer", name, *WHY)
+    assert "Its key is stopped" in (await shop.cli(*resubmit)).out
+    assert await shop.queued(name) == []
+
+    assert (await shop.cli("effects", "resolve", key, name, "--not-done", *WHY)).code == 0
+    assert (await shop.cli(*resubmit)).code == 0
+    [body] = await shop.queued(name)
+    await shop.deliver(name, **body)
+    assert shop.runs == [{"id": "a", "crash": True}] * 2
+    assert (await shop.cli("status")).code == 0
+    history = {each["what"] for each in (await shop.cli.json("explain", "a"))["events"]}
+    assert history >= {"parked", "resolve", "Resubmitted", "processed"}
+
+
+async def test_work_that_was_done_gives_its_result_to_every_copy(shop):
+    key, parked = await stop(shop, "item")
+    assert "already" not in json.dumps(parked["next_step"])
+    assert (await shop.cli("effects", "resolve", key, "item", "--done", '"by hand"', *WHY)).code == 0
+    assert "already processed" in (await shop.cli("parked", "resubmit", "--consumer", "item", *WHY)).out
+    assert (await shop.deliver("item", id="a"), len(shop.runs)) == ("by hand", 1)
+    assert (await shop.cli("status")).code == 0
+
+
+async def test_a_failed_payment_is_listed_at_once_and_its_redelivery_is_not_listed_twice(shop):
+    with pytest.raises(TimeoutError):
+        await shop.deliver("pay", id="a", fail=True)
+    for _ in range(2):
+        [key] = (await shop.cli.json("status", code=1))["groups"]
+        assert (key["reason"], [each["count"] for each in key["related"]]) == ("in-doubt call", [1])
+        assert "TimeoutError" in key["description"]
+        await shop.deliver("pay", id="a", fail=True)
+    assert len(shop.runs) == 1
+
+
+@pytest.mark.parametrize("name", ["mail", "refund"])
+async def test_a_finished_key_is_freed_only_as_a_correction(shop, name):
+    await shop.deliver(name, id="a")
+    key = re.search(r"key ([0-9a-f]{40})", json.dumps(await shop.cli.json("explain", "a")))[1]
+    resolve = ("effects", "resolve", key, name, *WHY)
+    for options in (["--not-done"], ["--done", "null", "--correct"]):
+        assert "`--not-done --correct`" in (await shop.cli(*resolve, *options)).err
+    assert (await shop.cli(*resolve, "--not-done", "--correct", "--dry-run")).code == 0
+    await shop.deliver(name, id="a")
+    assert len(shop.runs) == 1
+
+    assert "Send the message again" in (await shop.cli(*resolve, "--not-done", "--correct")).out
+    await shop.deliver(name, id="a")
+    assert len(shop.runs) == 2
+    assert "correct" in {each["what"] for each in (await shop.cli.json("explain", "a"))["events"]}
+
+
+async def test_a_copy_that_lacks_its_output_is_resubmitted_only_after_its_key_is_freed(shop):
+    for _ in range(2):
+        await shop.deliver("pay", id="a")
+    resubmit = ("parked", "resubmit", "--consumer", "pay", *WHY)
+    await shop.cli(*resubmit)
+    assert await shop.queued("mail") == []
+
+    key = re.search(r"effects resolve (\w+) pay --not-done --correct", (await shop.cli("status")).out)[1]
+    assert (await shop.cli("effects", "resolve", key, "pay", "--not-done", "--correct", *WHY)).code == 0
+    assert (await shop.cli(*resubmit)).code == 0
+    assert await shop.queued("mail") == [{"id": "a"}]
+
+
+async def test_two_equal_messages_without_an_id_are_both_kept_and_can_be_corrected(shop, tmp_path):
+    for _ in range(2):
+        await shop.deliver("mail", cents=5)
+    [group] = (await shop.cli.json("status", code=1))["groups"]
+    assert (group["reason"], group["count"]) == ("NoStableKey", 2)
+    name = (await shop.cli.json("parked", "list"))["messages"][0]["name"]
+    (file := tmp_path / "body.json").write_text('{"id": "a"}')
+    assert (await shop.cli("parked", "resubmit", name, "--body", file, *WHY)).code == 0
+    assert await shop.queued("mail") == [{"id": "a"}]
+
+
+async def test_an_item_of_a_batch_stays_parked_until_it_is_discarded(shop):
+    await shop.deliver("item", cents=5)
+    assert "send it as its producer does" in (await shop.cli("parked", "resubmit", "--consumer", "item", *WHY)).out
+    assert "parked discard" in (await shop.cli("status")).out
+
+
+@pytest.mark.parametrize("name", ["mail", "refund"])
+async def test_messages_whose_id_the_code_now_finds_are_resubmitted_together(shop, name, monkeypatch):
+    for number in (1, 2):
+        await shop.deliver(name, number=number)
+    monkeypatch.setattr(f"{__name__}.ID_FIELD", "number")
+    [group] = (await shop.cli.json("status", code=1))["groups"]
+    await shop.cli.json(*with_reason(group["next_step"]["arguments"]))
+    assert sorted(each["number"] for each in await shop.queued(name)) == [1, 2]
+
+
+async def test_payments_that_need_different_steps_are_different_groups(shop):
+    for id in "abcd":
+        with pytest.raises(TimeoutError):
+            await shop.deliver("pay", id=id, fail=True)
+    [stopped] = (await shop.cli.json("status", code=1))["groups"]
+    keys = stopped["next_step"]["otherwise"]["arguments"][2:6]
+    await shop.cli.json("effects", "resolve", *keys[:2], "pay", "--not-done", *WHY)
+    await shop.cli.json("effects", "resolve", keys[2], "pay", "--done", "null", *WHY)
+
+    stopped, free, done = (await shop.cli.json("status", code=1))["groups"]
+    assert [each["count"] for each in (stopped, free, done)] == [1, 2, 1]
+    await shop.cli.json(*with_reason(free["next_step"]["arguments"]))
+    assert sorted(each["id"] for each in await shop.queued("mail")) == ["a", "b"]
+
+
+async def test_a_key_is_resolved_by_its_identity_and_its_functions_name(shop):
+    key, _ = await stop(shop, "item")
+    assert (await shop.cli.json("effects", "resolve", "a", "ship", "--not-done", *WHY))["name"] == key
+
+
+async def test_a_triggers_connection_may_name_only_the_queue_endpoint():
+    services = Services.of(declare([])[0], Target("the test", {"Mail__queueServiceUri": "https://127.0.0.1/account"}))
+    source = Source("mail", Kind.STORAGE_QUEUE, connection="Mail")
+    async with connected(services, source) as broker, queue_client(broker, "Invoices") as client:
+        assert client.url == "https://127.0.0.1/account/invoices"
+    await services.close()

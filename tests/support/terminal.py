@@ -1,0 +1,82 @@
+"""Runs `idempotent-consumers` commands inside the test process and captures their output."""
+
+import asyncio
+import json
+import os
+from collections.abc import Mapping
+from contextlib import nullcontext, redirect_stderr, redirect_stdout
+from dataclasses import dataclass
+from io import StringIO
+from pathlib import Path
+from typing import Any
+from unittest.mock import patch
+
+from shared.cli.invocation import Invocation
+from shared.cli.main import main
+
+WHY = ("--why", "The producer was fixed.")
+
+
+def with_reason(arguments) -> list[str]:
+    """Replace the placeholder for the reason in a suggested command."""
+    return [WHY[1] if word == "REASON" else word for word in arguments]
+
+
+@dataclass(frozen=True)
+class Run:
+    code: int
+    out: str
+    err: str
+
+    @property
+    def json(self) -> Any:
+        return json.loads(self.out)
+
+
+class Screen(StringIO):
+    def isatty(self) -> bool:
+        return True
+
+
+async def run(*arguments: object, times: int = 1, on_screen: bool = False) -> Run:
+    """Run a command, or `times` concurrent copies of it.
+
+    It runs in a thread so that it does not block local services that use the test's event loop.
+    """
+    out = Screen() if on_screen else StringIO()
+    with redirect_stdout(out), redirect_stderr(StringIO()) as err, patch.dict(os.environ):
+        words = list(map(str, arguments))
+        if times == 1:
+            code = await asyncio.to_thread(main, words)
+        else:
+            [code] = min(await side_by_side([[words]] * times))
+    return Run(code, out.getvalue(), err.getvalue())
+
+
+async def side_by_side(operators) -> list[list[int]]:
+    """Run several lists of commands concurrently, one thread per list, and return the exit codes of each list.
+
+    Commands normally copy their settings to `os.environ`. That is disabled here, because the threads share it.
+    """
+    with patch.object(Invocation, "exported_settings", nullcontext), patch.dict(os.environ):
+        threads = [asyncio.create_task(asyncio.to_thread(list, map(main, commands))) for commands in operators]
+        await asyncio.wait(threads)  # wait for all, even after a failure, so none outlives the test
+    return [thread.result() for thread in threads]
+
+
+class Terminal:
+    """Runs commands on one app with one settings file."""
+
+    def __init__(self, folder: Path, settings: Mapping[str, str], app: str = "tests.support.hotel:app") -> None:
+        self.settings = dict(settings)
+        self.file = folder / "my settings.json"
+        self._app = app
+
+    async def __call__(self, *arguments: object, times: int = 1) -> Run:
+        self.file.write_text(json.dumps({"Values": self.settings}))
+        return await run("--app", self._app, "--settings", self.file, *arguments, times=times)
+
+    async def json(self, *arguments: object, code: int = 0) -> Any:
+        ran = await self(*arguments, "--json")
+        assert ran.code == code, ran
+        return ran.json
