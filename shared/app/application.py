@@ -24,10 +24,9 @@ from .infrastructure.old_topology import old_file_conflict
 from .infrastructure.topology import Topology
 from .once.bindings import connect
 from .once.runner import BackgroundRunner, Runner
-from .wiring.classic_worker import supply_settlement
 from .wiring.discovery import BESIDE_ONCE, GENERATED, default_topology_file, given_topology_file, read_topology
 from .wiring.runtime import Runtime
-from .wiring.triggers import functions_for
+from .wiring.triggers import functions_for, supply_settlement
 
 _logger = logging.getLogger("idempotency.app")
 _STARTING = threading.Lock()

@@ -1,7 +1,7 @@
 """Lists the keyword arguments that the `on_*` decorators accept."""
 
 # To expose a field of `IdempotentConsumer` or of a trigger's class (such as `QueueConsumer`), add an option with the
-# same name here. It is passed to that field automatically. Any other option needs code in `consumers.py`.
+# same name here. It is passed to that field automatically. Any other option needs code in `wiring/consumers.py`.
 
 from collections.abc import AsyncGenerator, Awaitable, Callable, Collection, Sequence
 from datetime import datetime, timedelta

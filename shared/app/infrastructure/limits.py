@@ -1,6 +1,6 @@
 """Pydantic types that check the durations, counts and names in topology.json against Azure's limits.
 
-These are the limits of the highest tier. `topology_checks.py` has those that depend on the tier.
+These are the limits of the highest tier. `checks.py` has those that depend on the tier.
 
 Sources, from Microsoft Learn unless noted:
 

@@ -2,11 +2,13 @@
 
 import functools
 import inspect
+import os
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import replace
 from types import SimpleNamespace
 from typing import Any, get_type_hints
 
+from ...host_rules.host_json import read_host_settings
 from ...idempotency import Done, LookUp, SyncUnitOfWork, UnitOfWork
 from ...idempotency.diagnostics.mistakes import Mistakes
 from ...idempotency.effects.callables import start_look_up
@@ -14,10 +16,9 @@ from ...idempotency.errors import ordinary
 from ...idempotency.storage.serialization import to_json
 from ...idempotency.threads.handler_thread import HandlerThread
 from ...idempotency.threads.handler_threads import HandlerThreads
-from ..declarations import ConsumerDeclaration
+from ..declarations import ConsumerDeclaration, Trigger
 from ..errors import DeclarationError, require
 from .context import Scope
-from .thread_count import thread_count
 from .thread_scope import run_in_thread
 
 _NOT_AWAITED = (
@@ -25,6 +26,9 @@ _NOT_AWAITED = (
     "Define the handler, and the wrapper of each of its decorators, as `async def`."
 )
 _YIELDS = "The handler is a generator, so its code would not run. Use `return` instead of `yield`."
+_UNLIMITED = 100
+"""The number of threads where the host sets no fixed limit. Further messages wait for a thread."""
+_MAX_THREADS = 1_000
 
 
 def handler_values(declaration: ConsumerDeclaration, scope: Scope, mistakes: Mistakes) -> dict[str, Any]:
@@ -135,3 +139,24 @@ def _returning_json(handler: Callable[..., Any], mistakes: Mistakes) -> Callable
         return to_json(await handler(message, work), mistakes.check_result)
 
     return handle
+
+
+def thread_count(trigger: Trigger, environment: Mapping[str, str]) -> int:
+    """Return how many threads a `def` handler needs: one for each message that the host can give it at once.
+
+    Threads start on demand, so the count errs on the high side.
+    """
+    host = read_host_settings(environment) or {}
+
+    def setting(path: str, default: int) -> int:
+        text = host.get(f"extensions:{path}", "").strip()
+        return min((int(text) if text.isdecimal() and len(text) < 10 else 0) or default, _MAX_THREADS)
+
+    if trigger is Trigger.EVENT_HUB:
+        return setting("eventhubs:maxeventbatchsize", 100)
+    if trigger not in (Trigger.QUEUE, Trigger.SUBSCRIPTION):
+        return setting("http:maxconcurrentrequests", _UNLIMITED)
+    if host.get("concurrency:dynamicconcurrencyenabled", "").strip().lower() == "true":
+        return _UNLIMITED
+    calls = setting("servicebus:maxconcurrentcalls", 16) * (os.cpu_count() or 1)  # the host's limit is per core
+    return min(max(calls, setting("servicebus:maxconcurrentsessions", 8)), _MAX_THREADS)

@@ -6,8 +6,9 @@ of its bindings: no `functools.wraps`, no defaults, and `typing.List` instead of
 
 import json
 import re
+import sys
 import typing
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Sequence
 from dataclasses import replace
 from functools import cache
 from typing import Any
@@ -19,6 +20,7 @@ from ...idempotency.retries.policy import QueueLimits
 from ...relay import feed
 from ...transports import event_hubs, http, http_resource, service_bus, webhooks
 from ...transports import timer as timers
+from ...transports.settling import Settles
 from ..declarations import ConsumerDeclaration, Endpoint, ResourceDeclaration
 from ..http.openapi import openapi_document
 from .queue_limits import queue_limits
@@ -34,6 +36,7 @@ Service Bus and Event Hubs accept about this many outbox messages in one send re
 SWEEP_SCHEDULE = "0 * * * * *"
 RECONCILE_SCHEDULE = "30 * * * * *"
 PURGE_SCHEDULE = "45 */15 * * * *"
+type _Settling = Callable[[func.ServiceBusMessage, Settles], Awaitable[None]]
 
 
 def functions_for(runtime: Runtime, *, qualify_timers: bool = False) -> list[FunctionBuilder]:
@@ -215,3 +218,24 @@ class _Functions:
                 maximum_interval="00:01:00",
             )(function)
         self.generated.append(trigger(function))
+
+
+def supply_settlement(generated: Iterable[FunctionBuilder]) -> None:
+    """Under the worker for Python 3.12, replace each `settlement` parameter with the client itself.
+
+    Older versions of that worker inject no client, and load no function if one has a parameter without a binding.
+    """
+    if "azure_functions_worker" in sys.modules:
+        for function in (builder._function for builder in generated):
+            if "settlement" in function._func.__annotations__:
+                function._func = _with_client(function._func)
+
+
+def _with_client(settling: _Settling) -> Callable[[func.ServiceBusMessage], Awaitable[None]]:
+    from ...transports.settlement import SettlementConverter  # Only Service Bus consumers may load it.
+
+    async def function(message: func.ServiceBusMessage) -> None:
+        await settling(message, SettlementConverter.get_client())
+
+    function.__name__ = function.__qualname__ = settling.__name__
+    return function

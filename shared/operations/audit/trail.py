@@ -19,8 +19,8 @@ from ..environment.services import Services
 from ..errors import Gaps, InvalidRequest, ServiceUnavailable, first_line, gather
 from ..history.message_ids import KEY, MessageIds
 from ..text import escaped
-from . import log as audit_log
 from . import originals
+from .log import export_to, log
 
 TABLE = "OperatorActions"
 _SCHEMA = 2
@@ -110,7 +110,7 @@ class Audit:
         if dry_run:
             return None
         if services.insights:
-            audit_log.export_to(services.insights, keyless=services.credential is not None)
+            export_to(services.insights, keyless=services.credential is not None)
         return cls(services, who, why)
 
     @asynccontextmanager
@@ -124,7 +124,7 @@ class Audit:
         groups = list(_groups(subjects))
         rows = await gather(self._start(action, group, parameters or {}) for group in groups)
         for subject in subjects:
-            audit_log.log(self.who, action, subject.name, subject.message_id or "", self.why)
+            log(self.who, action, subject.name, subject.message_id or "", self.why)
         failed: set[str] = set()
 
         async def finish(outcome: str) -> None:

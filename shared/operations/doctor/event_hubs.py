@@ -16,7 +16,7 @@ from ..status.backlog import STALLED_AFTER
 from ..status.hubs import Partition, partitions_of
 from ..text import age
 from .checks import Check, CheckFailed, Role
-from .retention import outlives
+from .guarantees import outlives
 
 _RECEIVER = Role(Service.EVENT_HUBS, "Azure Event Hubs Data Receiver")
 _BLOBS = Role(Service.EVENT_HUBS, "Storage Blob Data Reader")

@@ -1,16 +1,28 @@
-"""Checks the topology against Azure's rules, and lists the settings that weaken a guarantee. It makes no requests."""
+"""Checks the topology against Azure's rules, and finds the settings that weaken a guarantee. It makes no requests."""
 
 from collections.abc import Iterator
 from functools import partial
 
-from ...app import Service, SettingsError
+from ...app import Declared, Service, SettingsError
 from ...app.configuration.names import name_settings, resolved_topology
 from ...app.infrastructure.checks import deployment_problems
 from ...app.infrastructure.guarantees import Severity, weaknesses
+from ...idempotency import RetentionWindow
 from ..environment.services import Services
+from ..failed_messages.prediction import retention_of
 from .checks import Check, CheckFailed, CheckWarning, Role
 
 _NO_ROLE = Role(Service.COSMOS, "")
+
+
+def outlives(declared: Declared, covered: RetentionWindow) -> Iterator[Check]:
+    """Yield a check that the consumer's marker TTL is at least `covered`, the period in which duplicates can arrive.
+
+    Yields nothing if the consumer has no markers or they never expire.
+    """
+    if kept := retention_of(declared.consumer):
+        text = f"markers of {declared.consumer.name} live {kept.days} days: longer than any copy of a message"
+        yield Check(text, _NO_ROLE, partial(_check_retention, kept >= covered.duration, covered.duration.days))
 
 
 def checks(services: Services) -> Iterator[Check]:
@@ -32,3 +44,8 @@ async def _check_names(services: Services) -> None:
 
 async def _raise(finding: Exception) -> None:
     raise finding
+
+
+async def _check_retention(is_enough: bool, days: int) -> None:
+    if not is_enough:
+        raise CheckFailed(f"A copy can arrive after {days} days. Increase the retention, or leave it to the topology.")

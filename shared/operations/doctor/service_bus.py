@@ -20,7 +20,7 @@ from ...transports.service_bus import QueueConsumer, SubscriptionConsumer
 from ..environment.services import Services
 from ..failed_messages.dead_letters import DeadLetters
 from .checks import Check, CheckFailed, Role
-from .retention import outlives
+from .guarantees import outlives
 
 OWNER = Role(Service.SERVICE_BUS, "Azure Service Bus Data Owner")
 _RECEIVER = Role(Service.SERVICE_BUS, "Azure Service Bus Data Receiver")

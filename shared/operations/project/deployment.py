@@ -4,6 +4,7 @@ import os
 import re
 from collections.abc import Iterable, Iterator
 from datetime import timedelta
+from pathlib import Path
 from typing import Annotated, Any
 
 from pydantic import BaseModel, ConfigDict, Field, ValidationError
@@ -14,9 +15,17 @@ from ...app.configuration.settings import Service
 from ...app.declarations import SETTING_REFERENCE, Declarations, Trigger
 from ...app.errors import SettingsError
 from ..errors import InvalidRequest
-from .sample_deployment import sample_entries
 
 VERSION = 1
+_PAYMENTS = {"variable": "PAYMENTS_URL", "default": "https://payments.invalid", "requiredBy": ["charge_payment"]}
+_CUSTOMER = {
+    "customerId": "{id}",
+    "name": "Smoke test",
+    "email": "smoke-test@example.invalid",
+    "registeredAt": "2026-01-01T00:00:00Z",
+}
+SAMPLE_ENTRIES = {"appSettings": {"PaymentsUrl": _PAYMENTS}, "smokeTest": {"queue": "customers", "body": _CUSTOMER}}
+_SAMPLE = Path(__file__).parents[2] / "retail"
 
 
 class _Section(BaseModel):
@@ -146,3 +155,16 @@ def _has_older_templates(declarations: Declarations) -> bool:
     template = file.parent / "infra/main.bicep"
     text = template.read_bytes() if template.is_file() else b""
     return b"'../topology.json'" in text and b"resolvedNames" not in text
+
+
+def sample_entries(declarations: Declarations) -> dict[str, Any]:
+    """Return the sample's app setting and smoke test entries. Omit an entry if the app lacks the consumer it is for.
+
+    A topology.json of version 0.1 lacks these entries, because that version had their values in its templates.
+    """
+    functions = {each.function_name: (each.trigger, each.source) for each in declarations.consumers.values()}
+    applies = {
+        "appSettings": "charge_payment" in functions and "PaymentsUrl" in declarations.settings,
+        "smokeTest": functions.get("register_customer") == (Trigger.QUEUE, "customers"),
+    }
+    return {key: value for key, value in SAMPLE_ENTRIES.items() if applies[key] and _SAMPLE.is_dir()}

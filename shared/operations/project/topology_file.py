@@ -16,9 +16,8 @@ from ...app.infrastructure.old_topology import OLD_FILE, old_file_conflict
 from ...app.infrastructure.topology import Topology
 from ...app.wiring.discovery import connect_once
 from ..errors import InvalidRequest
-from .deployment import add_settings, deployment_section
+from .deployment import SAMPLE_ENTRIES, add_settings, deployment_section
 from .key_changes import KEYS, KeyComparison, compare_keys
-from .sample_deployment import SAMPLE_ENTRIES
 from .templates import has_templates, template_problems, templates_set
 
 FILE_NAME = "topology.json"

@@ -1,1 +1,1 @@
-"""Finds everything that needs attention, including consumers that are failing or stalled but have rejected nothing."""
+"""Finds everything that needs attention. `report.py` lists it, and `problems.py` finds failing or stalled consumers."""

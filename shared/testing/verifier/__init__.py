@@ -1,1 +1,1 @@
-"""Implements `verify`: it runs schedules of races and faults, checks each result, and reports the shortest failure."""
+"""Implements `verify`, which runs schedules of races and faults and checks each result. Start at `verification.py`."""

@@ -30,7 +30,7 @@ from shared import (
 from shared.app import Adapters, IdempotentApp, Runtime
 from shared.app.declarations import Trigger
 from shared.app.wiring import handlers
-from shared.app.wiring.thread_count import thread_count
+from shared.app.wiring.handlers import thread_count
 from shared.stores.memory import MemoryStore
 from tests.support.clock import ManualClock
 from tests.support.faulty_store import FaultyStore

@@ -61,9 +61,9 @@ async def test_a_large_original_is_kept_whole(hotel, tmp_path) -> None:
 async def test_log_records_are_exported_before_the_process_exits(tmp_path) -> None:
     program = """if True:
         import sys
-        from shared.operations import audit_log
-        audit_log.export_to(sys.argv[1], keyless=False)
-        audit_log.log("ann@example.org", "Resubmitted", "place_order:17", "1001/placed", "Mended.")
+        from shared.operations.audit.log import export_to, log
+        export_to(sys.argv[1], keyless=False)
+        log("ann@example.org", "Resubmitted", "place_order:17", "1001/placed", "Mended.")
     """
     async with Monitor.serving(directory=tmp_path) as monitor:
         process = await asyncio.create_subprocess_exec(sys.executable, "-c", program, monitor.connection_string)

@@ -67,7 +67,7 @@ def module(monkeypatch):
 @pytest.fixture
 async def depot(module, hotel, monkeypatch, tmp_path, caplog):
     caplog.set_level(logging.INFO, "idempotency")
-    monkeypatch.setattr("shared.operations.audit.log.export_to", lambda *_, **__: None)  # It would outlive the test.
+    monkeypatch.setattr("shared.operations.audit.trail.export_to", lambda *_, **__: None)  # It would outlive the test.
     for name, value in hotel.cli.settings.items():
         monkeypatch.setenv(name, value)
     async with Monitor.serving(directory=tmp_path) as monitor:
