@@ -45,6 +45,7 @@ async def test_a_wrong_consumer_or_reason_lists_the_valid_ones(hotel):
         ("dead-letters list --consumer book", 2, "book is ambiguous. Use one of: agency, bookings, news/billing,"),
         ("dead-letters list --consumer doors", 0, "doors/$Default are parked"),
         ("dead-letters list --consumer portal", 0, "`parked list` shows"),
+        ("dead-letters discard --reason failed --why x", 2, "Did you mean Failed?"),
         ("parked discard --reason OurOwn --why x", 0, "Malformed, IdentityMismatch"),
         ("dead-letters list --consumer retired", 0, "No messages."),
     ):

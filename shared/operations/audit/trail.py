@@ -74,7 +74,12 @@ class Action:
 
     @property
     def identifiers(self) -> MessageIds:
-        keys = frozenset(filter(KEY.fullmatch, (self.subject, *self.terms)))
+        """A row does not say which term is the key, so it has none if another term also looks like one."""
+        terms = {self.subject.partition(":")[0], *self.terms} - {self.message_id}
+        keys = frozenset(filter(KEY.fullmatch, terms))
+        expected = 2 if self.parameters else 1  # An edit can give the message a second key.
+        if len(keys) > expected:
+            keys = frozenset()
         return MessageIds(self.subject.rpartition(":")[0], self.subject, frozenset({self.message_id}), keys)
 
     def concerns(self, terms: Collection[str]) -> bool:
@@ -162,13 +167,8 @@ class Audit:
         return keys
 
 
-async def find_actions(
-    services: Services, terms: Collection[str] | None = None, *, max_rows: int | None = None, gaps: Gaps | None = None
-) -> list[Action]:
-    """Find the actions that mention one of the ids in `terms`, or all actions if it is None. The oldest comes first.
-
-    With `max_rows`, only that many recent rows are searched.
-    """
+async def find_actions(services: Services, *, max_rows: int | None = None, gaps: Gaps | None = None) -> list[Action]:
+    """Read the actions, oldest first. With `max_rows`, only that many recent rows are read."""
     now, found, read = datetime.now(UTC), list[Action](), 0
     bounds = ["~", *(_sortable(now - timedelta(days=days)) for days in _PERIODS_DAYS if max_rows), "0"]
     for end, start in pairwise(bounds):
@@ -180,7 +180,7 @@ async def find_actions(
                     gaps.note(f"Only {read:,} recent audit rows were searched. The command `audit list` reads all.")
                 return sorted(found, key=lambda action: action.at)
             read += 1
-            found += [action for action in _actions(row) if terms is None or action.concerns(terms)]
+            found += _actions(row)
     return sorted(found, key=lambda action: action.at)
 
 

@@ -52,6 +52,8 @@ def step_key(step: Step | None) -> Hashable:
 def exact_filters(members: Sequence[FailedMessage], among: Sequence[FailedMessage]) -> tuple[str, ...]:
     """Return the options that select all of `members` and no other message, or nothing if no options do."""
     consumer, reason = members[0].consumer, members[0].reason
+    if not reason:  # The console reads an empty filter as no filter.
+        return ()
     names = {each.name for each in members}
     now = datetime.now(UTC)
     # `Failed` stands for any exception, so it would also select a new bug that appears before the command is run.

@@ -53,9 +53,8 @@ class ParkedEvents:
         return [message for message in messages if selection.matches(message, now)]
 
     async def identified(self, messages: Sequence[FailedMessage]) -> Sequence[FailedMessage]:
-        """Rows are kept after an operator has handled them, so only the newest of those are opened."""
-        settled = sorted((each for each in messages if each.state), key=lambda each: each.since)
-        wanted = [*(each for each in messages if not each.state), *settled[-_SEARCHED_BODIES:]]
+        """Each body costs a request, so only the newest events are opened, and those that still wait come first."""
+        wanted = sorted(messages, key=lambda each: (not each.state, each.since))[-_SEARCHED_BODIES:]
         opened = {each.failed.name: each.failed async for batch in self.open(wanted, lock=False) for each in batch}
         return [opened.get(each.name, each) for each in messages]
 

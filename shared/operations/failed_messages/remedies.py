@@ -3,7 +3,8 @@
 The message is either in a dead-letter queue or "parked", which means that the app saved it in Table storage.
 """
 
-from collections.abc import Mapping, Sequence
+from collections import defaultdict
+from collections.abc import Iterable, Mapping, Sequence
 from contextlib import aclosing, suppress
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime
@@ -93,11 +94,23 @@ class _Case:
 
 async def next_step(services: Services, source: FailedMessages, message: FailedMessage) -> Step:
     """Suggest a command for this message."""
-    [step] = await next_steps(services, source, [message])
+    [step] = await _steps_for_alike(services, source, [message])
     return step
 
 
-async def next_steps(services: Services, source: FailedMessages, messages: Sequence[FailedMessage]) -> list[Step]:
+async def next_steps(services: Services, source: FailedMessages, messages: Iterable[FailedMessage]) -> dict[str, Step]:
+    """Suggest a command for each message, by its name. A queue is read at most once for each failure reason."""
+    batches: dict[tuple[str, str, str], list[FailedMessage]] = defaultdict(list)
+    for message in messages:
+        batches[message.consumer, message.source, message.reason].append(message)
+    steps: dict[str, Step] = {}
+    for alike in batches.values():
+        found = await _steps_for_alike(services, source, alike)
+        steps |= {message.name: step for message, step in zip(alike, found, strict=True)}
+    return steps
+
+
+async def _steps_for_alike(services: Services, source: FailedMessages, messages: Sequence[FailedMessage]) -> list[Step]:
     """Suggest a command for each of these messages, which have the same consumer, source and reason."""
     first = messages[0]
     if source.command == "dead-letters" and (queue := once_queues.by_name(services).get(first.consumer)):

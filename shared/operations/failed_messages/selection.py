@@ -127,8 +127,11 @@ async def _find(
         gaps.note(f"The failed messages of {selection.consumer} are {kind}. The command `{command} list` shows them.")
     if selection.reason and selection.reason not in _REASONS:
         for usual in _REASONS:
-            if usual.casefold() == selection.reason.casefold():
-                return await _find(services, source, replace(selection, reason=usual), gaps, partial=partial)
+            if usual.casefold() != selection.reason.casefold():
+                continue
+            if not partial:  # The app may have its own reason with this spelling, whose messages a script removes.
+                raise InvalidRequest(f"No message has the reason {selection.reason!r}. Did you mean {usual}?")
+            return await _find(services, source, replace(selection, reason=usual), gaps, partial=partial)
         gaps.note(f"No message has the reason {selection.reason!r}. The usual ones are: {', '.join(_REASONS)}.")
     return found
 

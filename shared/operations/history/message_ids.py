@@ -39,30 +39,25 @@ class MessageIds:
 
 
 class KnownMessages:
-    """A growing set of records, which recognizes other records of the same messages.
+    """A set of records, which recognizes other records of the same messages.
 
     Keys decide if both records have one, because a producer may give two messages the same id.
     """
 
-    def __init__(self, records: Iterable[MessageIds] = ()) -> None:
-        self.records: dict[MessageIds, None] = {}
-        self.keys: set[str] = set()
+    def __init__(self, records: Iterable[MessageIds]) -> None:
+        self._keys: set[str] = set()
         self._names: set[tuple[str, str]] = set()
         self._ids: set[tuple[str, str]] = set()
         self._ids_without_key: set[tuple[str, str]] = set()
-        self.add(records)
-
-    def add(self, records: Iterable[MessageIds]) -> None:
         for record in records:
-            self.records[record] = None
-            self.keys |= record.keys
+            self._keys |= record.keys
             self._names |= _named_ids(record)
             self._ids |= _scoped_ids(record)
             if not record.keys:
                 self._ids_without_key |= _scoped_ids(record)
 
     def __contains__(self, record: MessageIds) -> bool:
-        if not self._names.isdisjoint(_named_ids(record)) or not self.keys.isdisjoint(record.keys):
+        if not self._names.isdisjoint(_named_ids(record)) or not self._keys.isdisjoint(record.keys):
             return True
         ids = self._ids_without_key if record.keys else self._ids
         return not ids.isdisjoint(_scoped_ids(record))

@@ -77,14 +77,15 @@ async def keys_of(services: Services, id: str) -> set[str]:
 
     This is for commands that change something. So a prefix, a partition key value and a correlation id find nothing,
     and an unreadable service raises `InvalidRequest` or `ServiceUnavailable`, because it could hide a second match.
+    A record with several keys, such as a failed batch, finds nothing either: it does not say which key is meant.
     """
     gaps = Gaps()
     search = await _Search.begin(services, id, None, gaps)
     messages = (await search.records(id)).messages
     if gaps.errors:
         raise gaps.errors[0]
-    named = KnownMessages(each for each in messages if not each.all.isdisjoint({id, search.name}))
-    return {key for each in messages if each in named for key in each.keys}
+    named = [each for each in messages if id in each.all or each.name == search.name]
+    return {key for each in named if len(each.keys) == 1 for key in each.keys}
 
 
 async def actions_of(services: Services, id: str | None, gaps: Gaps, *, max_rows: int | None = None) -> list[Action]:
@@ -110,9 +111,10 @@ async def original_of(services: Services, id: str, gaps: Gaps) -> tuple[Action, 
 
     Raises `InvalidRequest` if the audit trail has no such content, or has it under several names.
     """
-    kept = [each for each in await actions_of(services, id, gaps) if each.originals_key]
-    named = [each for each in kept if each.subject == id]
-    kept = named or [each for each in kept if each.concerns({id})] or kept
+    actions = await actions_of(services, id, gaps)
+    named = [each for each in actions if each.subject == id]
+    meant = named or [each for each in actions if each.concerns({id})] or actions
+    kept = [each for each in meant if each.originals_key]
     require_one(id, {each.subject for each in kept})
     for action in reversed(kept):
         original = await originals.load(services, action.originals_key or "", action.subject)

@@ -207,10 +207,8 @@ async def _message_groups(services: Services, failed: _Failed, everything: _Fail
         cause = None if message.gap or is_rare(message) else keys[message]
         return message.consumer, message.source, message.reason, cause, bool(message.gap), session_of(message)
 
-    async def groups_of(source: FailedMessages, alike: Sequence[FailedMessage]) -> list[Group]:
-        examined = alike[: 1 if alike[0].gap else MAX_EXAMINED]  # A gap is repaired in order, one message at a time.
-        steps = await next_steps(services, source, examined)
-        return [group_of(source, members, own_steps) for members, own_steps in _by_step(alike, steps)]
+    def examined(alike: Sequence[FailedMessage]) -> Sequence[FailedMessage]:
+        return alike[: 1 if alike[0].gap else MAX_EXAMINED]  # A gap is repaired in order, one message at a time.
 
     def group_of(source: FailedMessages, members: Sequence[FailedMessage], steps: Sequence[Step]) -> Group:
         first = members[0]
@@ -228,10 +226,14 @@ async def _message_groups(services: Services, failed: _Failed, everything: _Fail
         summary = first.consumer, first.reason, len(members), first.since, description
         return Group(source.command, *summary, step, first.message_id or "", selector=selector)
 
-    groups = await gather(
-        groups_of(source, alike) for source, messages in failed.items() for alike in _grouped(messages, cause_of)
-    )
-    return sorted(chain(*groups), key=lambda group: group.since)
+    groups = []
+    for source, messages in failed.items():
+        by_cause = _grouped(messages, cause_of)
+        steps = await next_steps(services, source, chain(*map(examined, by_cause)))
+        for alike in by_cause:
+            for members, own_steps in _by_step(alike, [steps[each.name] for each in examined(alike)]):
+                groups.append(group_of(source, members, own_steps))
+    return sorted(groups, key=lambda group: group.since)
 
 
 async def with_next_steps(services: Services, command: str, items: Sequence[Pending], gaps: Gaps) -> list[Pending]:
@@ -273,23 +275,21 @@ async def _steps(services: Services, command: str, items: Sequence[Pending], fai
     """
     by_id = _by_id(failed)
     awaited = [by_id.get((each.owner, each.message_id)) if _awaits_message(command, each) else None for each in items]
-    batches: dict[tuple[FailedMessages, str, str, str], list[FailedMessage]] = defaultdict(list)
-    for source, message in dict.fromkeys(filter(None, awaited)):
-        batches[source, message.consumer, message.source, message.reason].append(message)
-    steps: dict[FailedMessage, Step] = {}
+    steps: dict[str, Step] = {}
     out_of_order = set[str]()
-    for (source, *_), messages in batches.items():
-        advised = [replace(each, gap=None) for each in messages] if command == "sessions" else messages
-        steps.update(zip(messages, await next_steps(services, source, advised), strict=True))
+    for source in failed:
+        messages = [message for own, message in dict.fromkeys(filter(None, awaited)) if own is source]
         if command == "sessions":
             out_of_order |= await _refused_again(source, messages)
+            messages = [replace(each, gap=None) for each in messages]
+        steps |= await next_steps(services, source, messages)
 
     def step_for(item: Pending, message: FailedMessage | None) -> Step:
         if message and message.name in out_of_order:
             advice = "It was refused again. If it arrived out of order, unblock, then resubmit in business order."
             return replace(item.next_step, advice=advice)
         if message:
-            return steps[message]
+            return steps[message.name]
         if gaps.errors and _awaits_message(command, item):
             return Step("Its message could not be looked up.", ("doctor",))
         if command == "sessions":
@@ -303,8 +303,11 @@ async def _steps(services: Services, command: str, items: Sequence[Pending], fai
 async def _refused_again(source: FailedMessages, messages: Sequence[FailedMessage]) -> set[str]:
     """Name the messages that the handler rejected again after a resubmission. They may depend on a later message."""
     refused = [each for each in messages if each.reason == Reason.REFUSED]
-    async with aclosing(source.open(refused, lock=False)) as batches:
-        return {each.failed.name async for batch in batches for each in batch if each.was_resubmitted}
+    names = set[str]()
+    for own in _grouped(refused, lambda each: each.consumer):
+        async with aclosing(source.open(own, lock=False)) as batches:
+            names |= {each.failed.name async for batch in batches for each in batch if each.was_resubmitted}
+    return names
 
 
 def _grouped[T: (Pending, FailedMessage)](items: Iterable[T], key: Callable[[T], Hashable]) -> list[list[T]]:

@@ -17,7 +17,7 @@ from ..audit.trail import Audit
 from ..database.cosmos_queries import Stored
 from ..environment.services import Services
 from ..errors import InvalidRequest
-from .pending import WHY, Pending, Step, changing, named
+from .pending import WHY, Pending, Step, changing, only
 
 PARKED, REFUSED, LATE = "parked outbox message", "refused outbox message", "late outbox message"
 FOREIGN = "foreign outbox message"
@@ -105,7 +105,8 @@ async def read(services: Services, name: str) -> tuple[Pending, dict[str, Any]]:
 
 
 async def _read(services: Services, name: str, state: str, otherwise: str) -> tuple[Pending, Document]:
-    item = named(await find(services), name, "outbox")
+    named = [each for each in await find(services) if each.name == name]
+    item = only(named[:1], name, "outbox")
     async with services.calling(Service.COSMOS):
         document = await services.runtime.stores[item.stored.container].read(item.partition, item.stored.id)
     if document is None or state not in document.body:

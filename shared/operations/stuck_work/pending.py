@@ -86,11 +86,6 @@ If the `Audit` argument is None, the call is a dry run: it checks the request an
 """
 
 
-def named(items: Sequence[Pending], name: str, command: str) -> Pending:
-    """Return the item with this name. Raises `InvalidRequest` if there is none."""
-    return only([item for item in items if item.name == name][:1], name, command)
-
-
 def only(matches: Sequence[Pending], id: str, command: str) -> Pending:
     """Return the item that `id` has matched. Raises `InvalidRequest` if there is none, or if there are several."""
     require_one(id, [item.name for item in matches])

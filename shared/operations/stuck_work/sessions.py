@@ -80,12 +80,18 @@ async def unblock(services: Services, name: str, audit: Audit | None) -> Pending
 
 
 async def _by_name(services: Services, name: str) -> Pending:
-    """Find a blocked session by its name, or else by any id of a message that it waits for."""
+    """Find a blocked session by its name, or else by the id, identity or key of a message that it waits for.
+
+    The name of a dead letter is not tried, because `orders:1` can also be the name of another session.
+    """
     blocked = await find(services)
     for session in blocked:
         if session.name == name:
             return session
-    keys = await keys_of(services, name) if blocked else set()
+    is_name = any(name.startswith(f"{consumer}:") for consumer in services.consumers)
+    if is_name or not blocked:
+        return only([], name, "sessions")
+    keys = await keys_of(services, name)
 
     def awaits(session: Pending) -> bool:
         return any(entry["key"] in keys or entry["messageId"] == name for entry in session.stored.body[AWAITED])

@@ -13,6 +13,7 @@ from local.monitor import Monitor
 from shared.idempotency import Create
 from shared.operations.audit.trail import Audit, Subject, find_actions
 from shared.operations.errors import Gaps, ServiceUnavailable
+from shared.operations.history.resolver import actions_of
 from tests.support.hotel import booking
 from tests.support.terminal import WHY
 
@@ -46,7 +47,7 @@ async def test_an_edit_is_previewed_and_recorded_with_its_original(hotel, tmp_pa
     assert changes <= set((await hotel.cli(*command, "--dry-run")).out.splitlines())
     assert (await find_actions(hotel.services), await hotel.nights("1")) == ([], 0)
     await hotel.cli.json(*command, *WHY)
-    [action] = await find_actions(hotel.services, {"e2"})
+    [action] = await actions_of(hotel.services, "e2", Gaps())
     assert (action.parameters["new_id"], action.outcome, await hotel.nights("1")) == ("e2", "succeeded", 2)
     assert {*changes, booking("1", nights=8).decode()} <= set((await hotel.cli("audit", "show", name)).out.splitlines())
 

@@ -1,27 +1,31 @@
 """A group's command selects only the messages for which its advice is right, and takes explicit names."""
 
+import json
 from dataclasses import replace
 from datetime import UTC, datetime, timedelta
-from unittest.mock import AsyncMock, Mock
+from unittest.mock import AsyncMock, Mock, patch
 
 import pytest
 from azure.servicebus import ServiceBusMessage
 
 from shared.idempotency import Delivery, Effect, Processed
+from shared.operations.failed_messages.dead_letters import DeadLetters
 from shared.operations.status.problems import FAILING, Inspection, Live, Problem
 from shared.operations.stuck_work.pending import Step
+from shared.parking.reading import ParkedRows
+from shared.transports.cloud_events import deliveries_in
 from tests.operations.history.test_history import reject
 from tests.support.hotel import booking
 from tests.support.terminal import WHY, run, with_reason
 
 
-async def dead_letter(hotel, reason, *messages, queue="bookings"):
+async def dead_letter(hotel, reason, *messages, queue="bookings", description="Field required"):
     """Dead-letter messages with one description, as earlier code did."""
     bus = hotel.services.service_bus()
     async with bus.get_queue_sender(queue) as sender, bus.get_queue_receiver(queue) as receiver:
         for message in messages:
             await sender.send_messages(message)
-            await receiver.dead_letter_message(*await receiver.receive_messages(1, 30), reason, "Field required")
+            await receiver.dead_letter_message(*await receiver.receive_messages(1, 30), reason, description)
 
 
 def bookings(*nights):
@@ -44,6 +48,7 @@ async def commands(hotel):
         ("Malformed", [1, 1], [(2, "resubmit --consumer bookings --reason Malformed")]),
         ("Malformed", ["x", "x"], [(2, "resubmit bookings:1 --body FILE")]),
         ("Malformed", [1, "x", 1], [(2, "resubmit bookings:1 bookings:3"), (1, "resubmit bookings:2 --body FILE")]),
+        (None, [1, 1], [(2, "resubmit bookings:1 bookings:2")]),
         ("TooLarge", [1], [(1, "discard bookings:1")]),
         ("TooLarge", [1, 1], [(2, "show bookings:1")]),
     ],
@@ -163,3 +168,60 @@ async def test_without_any_connection_status_prints_one_error(tmp_path, monkeypa
     ran = await run("--app", "tests.support.hotel:app", "status")
     [error] = ran.err.splitlines()
     assert (ran.code, len(ran.out.splitlines()), "Start `idempotent-consumers dev`" in error) == (2, 1, True)
+
+
+async def test_the_name_of_a_session_that_has_recovered_is_not_read_as_a_dead_letter(hotel):
+    body, bus = booking("7", fault="Refused"), hotel.services.service_bus()
+    async with bus.get_queue_sender("stays") as sender, bus.get_queue_receiver("stays", session_id="7") as receiver:
+        await sender.send_messages(ServiceBusMessage(body, message_id="m", session_id="7"))
+        await receiver.dead_letter_message(*await receiver.receive_messages(1, 30), "Refused", "No.")
+    await hotel.deliver(body, "m", "stays", session_id="7")
+    await hotel.cli.json("dead-letters", "show", "stays:1")
+    assert "not found" in (await hotel.cli.json("sessions", "unblock", "stays:1", *WHY, code=2))["error"]
+
+
+async def test_the_id_of_one_event_does_not_select_the_call_of_another_in_its_batch(hotel):
+    common = {"specversion": "1.0", "source": "/shop", "type": "booked", "datacontenttype": "application/json"}
+    events = [{"id": "e1", "data": {"room": "1"}}, {"id": "e2", "data": {"room": "2", "fault": "Unaccounted"}}]
+    body = json.dumps([common | each for each in events]).encode()
+    fields = {"message_id": "batch", "content_type": "application/cloudevents-batch+json"}
+    for delivery in deliveries_in(Delivery(source="bookings", body=body, **fields), len(body)):
+        await hotel.services.consumers["bookings"].consumer.consume(delivery)
+    await dead_letter(hotel, "Unaccounted", ServiceBusMessage(body, **fields))
+    await hotel.cli.json("effects", "close", "e1", *WHY, code=2)
+    assert (await hotel.cli.json("effects", "close", "e2", *WHY))["message_id"] == "e2"
+
+
+async def test_a_correlation_id_that_looks_like_a_key_does_not_join_two_messages(hotel):
+    for id, fault in (("m1", "Refused"), ("m2", "Unaccounted")):
+        await reject(hotel, booking(id, fault=fault), id, correlation_id="a1" * 20)
+    await hotel.cli.json("dead-letters", "discard", "--all", *WHY)
+    assert [each["message_id"] for each in (await hotel.cli.json("audit", "list", "m1"))["actions"]] == ["m1"]
+    await hotel.cli.json("effects", "close", "m1", *WHY, code=2)
+
+
+async def test_the_name_of_one_copy_does_not_show_the_original_of_another(hotel):
+    await dead_letter(hotel, "Refused", *bookings(1))
+    await hotel.cli.json("dead-letters", "resubmit", "bookings:1", *WHY)
+    async with hotel.services.service_bus().get_queue_receiver("bookings") as receiver:
+        await receiver.dead_letter_message(*await receiver.receive_messages(1, 30), "Refused", "No.")
+    await hotel.cli.json("dead-letters", "discard", "bookings:2", *WHY)
+    assert "no original" in (await hotel.cli.json("audit", "show", "bookings:1", code=2))["error"]
+
+
+async def test_several_causes_do_not_make_status_read_a_queue_more_often(hotel, monkeypatch):
+    monkeypatch.setattr("shared.operations.failed_messages.dead_letters._SAMPLES", 0)
+    for at, cause in enumerate(("No room.", "No guest.", "No date.")):
+        await dead_letter(hotel, "Malformed", ServiceBusMessage(booking("1"), message_id=f"m{at}"), description=cause)
+    with patch.object(DeadLetters, "open", autospec=True, side_effect=DeadLetters.open) as opened:
+        assert len(await groups(hotel)) == 3
+    assert opened.call_count == 1
+
+
+async def test_an_unknown_id_reads_a_limited_number_of_parked_bodies(hotel, monkeypatch):
+    monkeypatch.setattr("shared.operations.failed_messages.parked._SEARCHED_BODIES", 2)
+    for id in "abc":
+        await hotel.park(booking("1"), id)
+    with patch.object(ParkedRows, "opened", autospec=True, side_effect=ParkedRows.opened) as opened:
+        assert (await hotel.cli.json("parked", "list", "--message-id", "other"))["count"] == 0
+    assert opened.call_count == 2
