@@ -25,7 +25,7 @@ from ..environment.sources import Source, connected
 from ..errors import Gaps, InvalidRequest, ServiceUnavailable, choices, gather
 from . import once_queues
 from .encoded_messages import Content, content_of, keeping_content
-from .identification import deliveries_of, ids_and_keys
+from .identification import deliveries_of, ids_and_keys, salvaged_key
 from .model import FailedMessage, OpenMessage, Selection, SessionGap
 
 _PAGE = 250
@@ -257,6 +257,7 @@ class _Queue:
                 body_bytes=len(delivery.body),
                 aliases=aliases,
                 keys=keys,
+                salvaged=salvaged_key(declared, delivery),
                 gap=_session_gap(declared, delivery, reason),
             ),
             delivery=delivery,

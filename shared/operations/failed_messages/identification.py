@@ -92,6 +92,18 @@ def key_of(consumer: IdempotentConsumer[Any], delivery: Delivery) -> Deduplicati
     return None
 
 
+def salvaged_key(declared: Declared | None, delivery: Delivery) -> DeduplicationKey | None:
+    """Return the key of a message whose body is invalid, if the fields that form its identity are valid."""
+    consumer = declared and declared.consumer
+    if not isinstance(consumer, IdempotentConsumer) or key_of(consumer, delivery):
+        return None
+    with suppress(Exception):
+        salvage = consumer.for_delivery(delivery).salvage
+        valid_part = salvage(delivery) if salvage else None
+        return key_of(consumer, valid_part) if valid_part else None
+    return None
+
+
 def marker_id_of(consumer: IdempotentConsumer[Any], delivery: Delivery) -> str | None:
     """Return the id of the document for the message's deduplication marker, or None if it cannot be computed.
 
@@ -176,8 +188,9 @@ def search_terms(declared: Declared | None, message: Delivery) -> set[str]:
 
 
 def terms_of(declared: Declared | None, message: OpenMessage) -> set[str]:
-    """Like `search_terms`, with the key of a `once` function's dead-lettered message."""
-    return search_terms(declared, message.delivery) | (message.failed.aliases if message.key else set())
+    """Like `search_terms`, with the key of a `once` function's dead letter or of a message with an invalid body."""
+    identifiers = message.failed.identifiers
+    return search_terms(declared, message.delivery) | (identifiers.ids | identifiers.keys) - {""}
 
 
 def _partition_in_body(definition: str, body: bytes) -> str | None:

@@ -6,7 +6,7 @@ from dataclasses import dataclass, field, replace
 from datetime import datetime, timedelta
 from typing import Any, Protocol
 
-from ...idempotency import Delivery
+from ...idempotency import DeduplicationKey, Delivery
 from ..errors import Gaps, InvalidRequest
 from ..history.message_ids import MessageIds, prefix_in, require_one
 from ..text import moment
@@ -57,6 +57,8 @@ class FailedMessage:
     """Other ids of this message: those of the CloudEvents in it, or the result of a custom `identity` function."""
     keys: frozenset[str] = field(default=frozenset(), repr=False, compare=False)
     """The digests of its deduplication keys. A parked event has `aliases` and `keys` only after it was opened."""
+    salvaged: DeduplicationKey | None = field(default=None, repr=False, compare=False)
+    """The key that the valid fields of an invalid body give. It finds the message, but is not among its `aliases`."""
     gap: SessionGap | None = field(default=None, repr=False)
     """Set if the message's session may have continued without it, because the app had no chance to record the gap."""
 
@@ -68,7 +70,10 @@ class FailedMessage:
 
     @property
     def identifiers(self) -> MessageIds:
-        return MessageIds(self.consumer, self.name, self.aliases | {self.message_id or ""}, self.keys)
+        ids = self.aliases | {self.message_id or ""}
+        if self.salvaged:
+            return MessageIds(self.consumer, self.name, ids | {self.salvaged.text}, frozenset({self.salvaged.digest}))
+        return MessageIds(self.consumer, self.name, ids, self.keys)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -218,7 +223,7 @@ async def open_by_name(source: FailedMessages, name: str) -> OpenMessage:
 
     Raises `InvalidRequest` unless exactly one message is meant.
     """
-    failure: InvalidRequest = NotFound(f"{name} was not found. It may have been resubmitted or discarded.")
+    failure: InvalidRequest = NotFound(f"{name} was not found. Its history shows where it is.")
     found: Sequence[FailedMessage] = ()
     try:
         found = await source.find(Selection(names=frozenset({name}), settled=True))

@@ -15,7 +15,7 @@ from ...transports.parking import Kept
 from ...transports.resubmission import producer_properties
 from ..environment.services import Services
 from ..errors import Gaps, InvalidRequest, gather
-from .identification import ids_and_keys
+from .identification import ids_and_keys, salvaged_key
 from .model import FailedMessage, OpenMessage, Selection
 
 _BATCH = 100
@@ -130,9 +130,10 @@ class ParkedEvents:
             delivery = await table.opened(row)
         properties = producer_properties(delivery.properties)
         as_sent = replace(delivery, properties=properties)
-        aliases, keys = ids_and_keys(self._services.consumers.get(message.consumer), as_sent)
+        declared = self._services.consumers.get(message.consumer)
+        aliases, keys = ids_and_keys(declared, as_sent)
         return OpenMessage(
-            failed=replace(message, aliases=aliases, keys=keys),
+            failed=replace(message, aliases=aliases, keys=keys, salvaged=salvaged_key(declared, as_sent)),
             delivery=as_sent,
             remove=remove,
             was_resubmitted=len(properties) < len(delivery.properties),

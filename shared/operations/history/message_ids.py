@@ -11,8 +11,8 @@ from dataclasses import dataclass
 from ..errors import InvalidRequest
 
 KEY = re.compile(r"[0-9a-f]{40}")
-_PREFIX = re.compile(r"([0-9a-f]{8,63})…?")
-"""The start of a key or of a generated message id. Tables print these with an ellipsis, which may be pasted too."""
+_PREFIX = re.compile(r"([0-9a-f]{8,63})(?:…|(?<=[0-9a-f]{40}):.+)?")
+"""The start of a key or of a generated id, also as commands print it: with an ellipsis, or as `KEY:PARTITION`."""
 _HASH = re.compile(r"\b([0-9a-f]{8})[0-9a-f]{24,56}\b")
 _MAX_LISTED = 10
 

@@ -40,7 +40,7 @@ async def attempts_of(services: Services, ids: Collection[str], gaps: Gaps) -> l
         if own and source is next(each for each in sources if each.owner == source.owner):
             cleared = (await inspection.backlog(source)).cleared_until
             failing = await failures.current(services, source, own, cleared, now)
-            return [event for each in own for event in _described(each, now, is_current=each in failing)]
+            return [event for each in own for event in _described(each, source, now, is_current=each in failing)]
         if source.kind is not Kind.SERVICE_BUS:
             return []
         found = []
@@ -57,7 +57,7 @@ async def attempts_of(services: Services, ids: Collection[str], gaps: Gaps) -> l
     return [event for events in found for event in events]
 
 
-def _described(failure: Failure, now: datetime, *, is_current: bool) -> Iterator[Attempts]:
+def _described(failure: Failure, source: Source, now: datetime, *, is_current: bool) -> Iterator[Attempts]:
     """Yield one entry for each exception class."""
     kinds: dict[str, list[Record]] = {}
     for record in failure.records:
@@ -67,6 +67,8 @@ def _described(failure: Failure, now: datetime, *, is_current: bool) -> Iterator
         told, is_open = same.telling, is_current and failure.latest in records
         times = sum(each.times for each in records if each.event == told.event)
         cause = told.cause if is_open else told.past_cause
+        if source.kind is Kind.EVENT_HUB and not told.is_detailed:
+            cause += ", in this event or another of its batch"
         text = f"{cause.rstrip('.')}; logged {counted(times, 'time')}, last {age(same.latest.last, now)} ago"
         what = "failing" if is_open else "ran slowly" if told.event == "StillRunning" else "attempt failed"
         yield Attempts(same.began, told.consumer, what, text, told.message_id, is_open)

@@ -38,7 +38,7 @@ from .pending import WHY, Pending, Step, changing, only
 
 IN_DOUBT, UNACCOUNTED, UNCOMMITTED = once_keys.IN_DOUBT, "unaccounted call", "uncommitted message"
 _UNRESOLVED = ("in-doubt", "invalid-result")
-_NOT_COMMITTED = "Its external calls have started, and it has not committed."
+_NOT_COMMITTED = "It has tried an external call, and has not committed."
 _LIFT = "To finish the work instead, fix the cause and lift the refusal."
 _SEND_AGAIN = "No call is in doubt, so the message can finish when it is sent again."
 

@@ -14,6 +14,7 @@ from local.monitor import INSTRUMENTATION_KEY, Monitor
 from shared.console.auth import Auth
 from shared.console.server import site
 from shared.idempotency import Create, EntityAsMarker, Fingerprint, Marker, SystemClock
+from shared.operations.database.cosmos_queries import CosmosQueries
 from shared.stores.cosmos_paging import Query
 from tests.support.counter import Bench, delivery
 from tests.support.examples import ORDER_ID
@@ -171,7 +172,7 @@ async def test_an_old_http_key_needs_the_index(hotel, monkeypatch) -> None:
     hotel.cosmos.clock.advance(5)
     await hotel.deliver(booking("8"), "later")
     assert "index /marker/messageId/?" in (await hotel.cli.json("explain", "my-key", code=1))["notes"][0]
-    monkeypatch.setattr(type(hotel.services.queries), "indexes_message_ids", lambda *_: True)
+    monkeypatch.setattr(CosmosQueries, "indexes_message_ids", lambda *_: True)
     assert await events(hotel, "my-key") == ["processed"]
 
 

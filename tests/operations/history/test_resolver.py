@@ -26,7 +26,15 @@ from ..status.test_live import World
 
 APP = "depot:app"
 DUPLICATE_DETECTION_PASSED = 8 * 86_400
+QUEUES = {"scale": "weights", "refunding": "refunds", "printer": "labels"}
 GENERATED_ID = "5f" * 20
+
+
+@dataclass
+class Label:
+    room: str
+    reading: str
+    text: str
 
 
 def declare():
@@ -40,6 +48,9 @@ def declare():
     @app.on_webhook("scans", name="scanner", **common)
     async def scan(message: dict, work: UnitOfWork) -> None:
         work.upsert({"id": "scan"})
+
+    @app.on_queue("labels", name="printer", **common)
+    async def label(message: Label, work: UnitOfWork) -> None: ...
 
     def reading(message):
         return json.loads(message.get_body())["reading"]
@@ -101,7 +112,7 @@ class Depot:
             with suppress(TimeoutError):
                 await self.call(self.module.pay, id, identity)
         else:
-            bus, queue = self.hotel.services.service_bus(), {"scale": "weights", "refunding": "refunds"}[consumer]
+            bus, queue = self.hotel.services.service_bus(), QUEUES[consumer]
             async with bus.get_queue_sender(queue) as sender, bus.get_queue_receiver(queue) as receiver:
                 await sender.send_messages(ServiceBusMessage(body(identity), message_id=id))
                 [received] = await receiver.receive_messages(1, 30)
@@ -148,7 +159,7 @@ async def test_every_identifier_works_in_every_command(
     await depot.fail(consumer, "other", "another")
     key = DeduplicationKey(consumer, SOURCES.get(consumer, once.SOURCE), (identity,)).digest
     whole_ids = [name, key, str(identity), *filter(None, [broker_id])]
-    ids = [*whole_ids, key[:8], f"{key[:8]}…"]
+    ids = [*whole_ids, key[:8], f"{key[:8]}…", f"{key}:7"]
 
     history = await depot.history(name)
     assert history[-1][0] == {"dead-letters": "dead-lettered", "parked": "parked"}[command]
@@ -254,3 +265,10 @@ async def test_a_list_shows_an_id_that_finds_the_message(depot, monkeypatch):
     heading, row, *_ = (await depot.hotel.cli("dead-letters", "list")).out.splitlines()
     assert (row.split()[2], row.index("No.")) == ("5f5f5f5f…", heading.index("cause"))
     assert await depot.history(row.split()[2]) == [("dead-lettered", GENERATED_ID)]
+
+
+async def test_an_invalid_message_is_found_by_its_valid_identity(depot):
+    await depot.fail("printer", "m", "l1")
+    assert await depot.history("l1") == [("dead-lettered", "m")]
+    for words in (("show", "l1"), ("list", "--message-id", "l1")):
+        assert await depot.names("dead-letters", *words) == ["printer:1"]

@@ -225,3 +225,12 @@ async def test_an_unknown_id_reads_a_limited_number_of_parked_bodies(hotel, monk
     with patch.object(ParkedRows, "opened", autospec=True, side_effect=ParkedRows.opened) as opened:
         assert (await hotel.cli.json("parked", "list", "--message-id", "other"))["count"] == 0
     assert opened.call_count == 2
+
+
+async def test_every_id_lists_both_the_lift_and_the_resubmission(hotel):
+    name = await reject(hotel, booking("7", fault="Declined"))
+    lifted = (await hotel.cli.json("effects", "lift", name, *WHY))["name"]
+    await hotel.cli.json("dead-letters", "resubmit", name, *WHY)
+    for id in ("m", name, lifted, lifted.partition(":")[0]):
+        actions = (await hotel.cli.json("audit", "list", id))["actions"]
+        assert [each["action"] for each in actions] == ["Resubmitted", "lift"], id

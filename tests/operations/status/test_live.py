@@ -272,6 +272,14 @@ async def test_a_failing_event_shows_how_many_wait_behind_it(world):
     assert await description() == "KeyError. Message m. Up to 21 events wait behind it."
 
 
+async def test_an_event_behind_a_failing_one_is_not_blamed_for_its_exception(world):
+    await world.fail("hub")
+    behind = {"consumer": "hub", "delivery": delivery("behind"), "key": None, "attempt_id": None}
+    await world.log(DeliveryEnded(**behind, outcome=None, error=KeyError(), seconds=1))
+    attempts = await attempts_of(world.services, ["m", "behind"], Gaps())
+    assert {each.message_id: "another of its batch" in each.text for each in attempts} == {"m": False, "behind": True}
+
+
 def test_a_partition_that_has_advanced_since_a_failure_is_not_held_up():
     failed_at = datetime.now(UTC)
     unread = [backlog.Unread(failed_at - LATER, 3), backlog.Unread(failed_at + LATER, 50)]
