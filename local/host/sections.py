@@ -36,7 +36,7 @@ class Section:
 
     def number(self, name: str, default: int) -> int:
         try:
-            return int(self.text(name, str(default)))
+            return int(self.text(name, str(default)).removesuffix(".0"))  # JSON may spell 16 as 16.0.
         except ValueError:
             raise self.invalid(name, "a whole number") from None
 

@@ -66,6 +66,7 @@ def test_the_section_is_read() -> None:
         7, 3, 5 * seconds, 2, 9, datetime(2026, 1, 31, 12, tzinfo=UTC), seconds, 10 * seconds
     )
     assert read({"initialOffsetOptions": {"type": "FromEnd"}}).initial_position == "@latest"
+    assert read({"prefetchCount": 500.0}).prefetch_count == 500
 
 
 @pytest.mark.parametrize(
