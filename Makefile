@@ -22,6 +22,7 @@ UNIT_TESTS := $(addprefix tests/,idempotency host_rules app transports relay sto
 SLOW_TESTS := $(filter-out %/test_death_before_settlement.py,$(wildcard tests/acceptance/test_*.py)) \
 	$(wildcard tests/simulation/test_*.py tests/retail/test_function_app.py tests/retail/deployment/test_package.py) \
 	$(wildcard tests/compat/test_forks.py tests/compat/test_projects.py tests/idempotency/retries/test_*_slow.py) \
+	$(wildcard tests/operations/history/test_resolver.py tests/operations/status/test_advice.py tests/operations/status/test_incidents.py) \
 	$(wildcard tests/testing/test_edge_cases_slow.py) tests/distribution tests/local tests/manual tests/real_services
 SETTINGS := local/.run/settings.json
 
