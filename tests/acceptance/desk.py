@@ -134,13 +134,14 @@ class Desk:
         """Wait until all queues, the outbox and all subscriptions are empty, and no host is running a function."""
 
         async def quiet() -> bool:
-            # Check in the order that messages flow: queues, outbox, subscriptions. A message that moves to the next
-            # stage between two checks is then still seen.
-            queues = await self.stack.service_bus.statistics()
-            if any(queues[name].waiting for name in QUEUES) or await self.unsent():
+            # A subscriber can publish too, so the outbox counts as empty only if no message was completed meanwhile.
+            before = await self.stack.service_bus.statistics()
+            if any(queue.waiting for queue in before.values()) or await self.unsent():
                 return False
-            queues = await self.stack.service_bus.statistics()
-            return not any(queue.waiting for queue in queues.values()) and not await self._in_flight(*others)
+            after = await self.stack.service_bus.statistics()
+            if any(queue.waiting or queue.completed != before[name].completed for name, queue in after.items()):
+                return False
+            return not await self._in_flight(*others)
 
         await self.until(quiet)
 

@@ -76,6 +76,8 @@ async def site(tmp_path_factory) -> AsyncIterator[ProxiedApp]:
         Desk.at(stack) as desk,
     ):
         settings = stack.services.settings() | {"PYTHONPATH": str(ROOT), "WHOLE_APP": str(ROOT / "function_app.py")}
+        # One test runs the sweep. A scheduled run at the same moment would send its message a second time.
+        settings["AzureWebJobs.sweep_outbox.Disabled"] = "true"
         settings["ServiceBusConnection"], (broker,) = await proxied(cables, settings["ServiceBusConnection"])
         async with FunctionsHost.running(APP, settings) as host:
             yield ProxiedApp(desk, broker, settings, host)
