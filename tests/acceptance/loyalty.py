@@ -13,7 +13,7 @@ from azure.servicebus.aio import ServiceBusClient
 
 from local.stack import Stack
 from shared.app import declarations_of
-from tests.docs.pages import ROOT, load, source_of
+from tests.docs.pages import ROOT, app_of, load
 
 from .desk import Desk
 
@@ -25,7 +25,7 @@ PURCHASES = [{"tenant": tenant, "member": member, "points": p} for tenant, membe
 
 def write_app(page, folder):
     """Write a documentation page's example to `folder` as a function app, and return the app's topology."""
-    (folder / "function_app.py").write_text(source_of(page))
+    (folder / "function_app.py").write_text(app_of(page))
     shutil.copy(ROOT / "host.json", folder)
     return declarations_of(load(page).app).topology.to_json()
 

@@ -1,4 +1,7 @@
-"""Loads the Python blocks of a documentation page as one module."""
+"""Loads the Python blocks of a documentation page as one module.
+
+A guide's code is appended to the tutorial's app, unless the page creates an app of its own.
+"""
 
 import re
 import sys
@@ -10,6 +13,7 @@ from types import ModuleType
 import pytest
 
 ROOT = Path(__file__).parents[2]
+TUTORIAL = "getting-started.md"
 _BLOCK = re.compile(r"^```python\n(.*?)^```$", re.MULTILINE | re.DOTALL)
 _FILE = re.compile(r'^```python title="(\w+)\.py"\n(.*?)^```$', re.MULTILINE | re.DOTALL)
 
@@ -20,14 +24,25 @@ def path_of(page: str) -> Path:
 
 
 def source_of(page: str) -> str:
-    """Return the page's Python blocks as one source text.
+    """Return the page's Python blocks as one source text, or the whole of an example file.
 
     Blank lines replace the prose, so that line numbers in tracebacks match the page.
     """
     text, source = path_of(page).read_text(encoding="utf-8"), ""
+    if page.endswith(".py"):
+        return text
     for block in _BLOCK.finditer(text):
         source += "\n" * (text.count("\n", 0, block.start(1)) - source.count("\n")) + block[1]
     return source
+
+
+def adds_to_tutorial(page: str) -> bool:
+    return "IdempotentApp(" not in source_of(page)
+
+
+def app_of(page: str) -> str:
+    """Return the function_app.py of a reader who has followed the page."""
+    return source_of(TUTORIAL) + source_of(page) if adds_to_tutorial(page) else source_of(page)
 
 
 def files_of(page: str) -> dict[str, str]:
@@ -57,11 +72,13 @@ def load(page: str) -> ModuleType:
     # Register the module, because dataclasses and pydantic look it up to resolve annotations.
     sys.modules[module.__name__] = module
     with importable(files_of(page)):
-        exec(compile(source_of(page), module.__file__, "exec"), vars(module))  # noqa: S102
+        for part in [TUTORIAL, page] if adds_to_tutorial(page) else [page]:
+            exec(compile(source_of(part), path_of(part), "exec"), vars(module))  # noqa: S102
     return module
 
 
 def runnable_pages() -> list[str]:
     docs = ROOT / "docs"
-    pages = ["README.md", *sorted(path.relative_to(docs).as_posix() for path in docs.rglob("*.md"))]
+    files = [*docs.rglob("*.md"), *docs.glob("examples/*.py")]
+    pages = ["README.md", *sorted(file.relative_to(docs).as_posix() for file in files)]
     return [page for page in pages if "node_modules" not in page and source_of(page)]

@@ -7,8 +7,9 @@ import time
 from contextlib import ExitStack
 
 from tests.distribution.terminal import TIMEOUT_SECONDS, Terminal
+from tests.docs.pages import TUTORIAL, path_of
 
-from .transcript import Command, DevOutput, Save, contains_lines, matches
+from .transcript import APP_FILE, Command, DevOutput, Save, contains_lines, matches, steps_of
 
 _HOME, _HOST = "/home/you", "127.0.0.1:7071"
 _DEV = "idempotent-consumers dev"
@@ -19,7 +20,7 @@ _READY = r"Ready\. .*\n|messages wait.*\n"
 
 
 class Reader(ExitStack):
-    """A guide that does not show `init` or `dev` is followed in a new project, with `dev` running.
+    """A guide that does not show `init` or `dev` is followed in the tutorial's project, with `dev` running.
 
     Some results appear a moment after the command that causes them, so a command that only reads is repeated for up
     to `wait` seconds, until it prints what the guide shows.
@@ -38,10 +39,7 @@ class Reader(ExitStack):
     def differences(self):
         """Yield each step whose output is not the real one, with the real output."""
         if not self._shows("idempotent-consumers init"):
-            code = "".join(step.text for step in self._steps if isinstance(step, Save))
-            name = next(iter(re.findall(r'database="([\w-]+)"', code)), "app")
-            self._terminal.run(f"idempotent-consumers init {name}")
-            self._terminal.folder /= name
+            self._finish_tutorial()
         for step in self._steps:
             match step:
                 case Save(name, text, append):
@@ -56,6 +54,15 @@ class Reader(ExitStack):
                     self._changing_files(self._save)
                     if not matches(output, real := self._follow(line, output)):
                         yield step, real
+
+    def _finish_tutorial(self):
+        """Create the files that a reader has at the end of the tutorial."""
+        self._terminal.run("idempotent-consumers init shop")
+        self._terminal.folder /= "shop"
+        blocks = [step.text for step in steps_of(path_of(TUTORIAL).read_text()) if isinstance(step, Save)]
+        self._files[APP_FILE] = self._unsaved[APP_FILE] = "\n\n".join(blocks)
+        self._save()
+        self._terminal.run("idempotent-consumers topology")
 
     def _shows(self, command):
         return any(isinstance(step, Command) and step.line.startswith(command) for step in self._steps)
