@@ -38,6 +38,8 @@ def sources(tree):
             yield f"{page.relative_to(tree)}#{number}", block
         for name, block in re.findall(r'(?ms)^```python title="(.+?)"\n(.*?)^```$', page.read_text()):
             yield f"{page.relative_to(tree)}:{name}", block
+    for example in sorted(tree.glob("docs/examples/*.py")):
+        yield f"{example.relative_to(tree)}#0", example.read_text()
     for number, block in enumerate(re.findall(r"(?ms)^```json\n(.*?)^```$", (tree / "README.md").read_text())):
         yield f"README.md:json#{number}", block
 

@@ -201,14 +201,17 @@ def modules_of(release, page):
     """Return the source of each module that a reader of the page has, by name."""
     named = files_under(release, f"{page}:")
     modules = {name.removesuffix(".py"): source for name, source in named.items() if name.endswith(".py")}
-    return modules | {"function_app": "\n".join(blocks_of(release, page))}
+    blocks = blocks_of(release, page)
+    if not any("IdempotentApp(" in block for block in blocks):
+        blocks = blocks_of(release, "docs/getting-started.md") + blocks
+    return modules | {"function_app": "\n".join(blocks)}
 
 
 PAGES = [
     (release, name.removesuffix("#0"))
     for release in RELEASES[2:]  # The examples of 0.1 are fragments, which need the tests above.
     for name in files_of(release)
-    if name.endswith(".md#0")
+    if name.endswith((".md#0", ".py#0"))
 ]
 DOCUMENTED_TESTS = [
     (release, page, module, name)

@@ -37,12 +37,14 @@ from shared.parking.storage_account import KeyedAccount, connect
 from shared.parking.table import TableParkingLot
 
 SINCE_0_3 = hasattr(lib, "Ignored")
+SINCE_0_4 = Path("shared/operations/environment").is_dir()
 REPLAY = """
 import runpy, sys
 from contextlib import suppress
-with suppress(ImportError):  # A journal is tied to its target's name, which contains ports that vary per run.
-    from shared.operations.target import Target
-    Target.__str__ = lambda _: "target"
+from importlib import import_module
+for module in ("shared.operations.target", "shared.operations.environment.target"):
+    with suppress(ImportError):  # A journal is tied to its target's name, which contains ports that vary per run.
+        import_module(module).Target.__str__ = lambda _: "target"
 sys.argv[1:1] = "place_order", "orders.jsonl", "--journal", "replay.journal"
 runpy.run_module("ops.replay", run_name="__main__", alter_sys=True)
 """
@@ -133,14 +135,26 @@ async def write_operations(app):
     return {"messageId": sent.message_id, "properties": sent.properties}
 
 
+def audited(app, why, action, parameters, *subject, **details):
+    if SINCE_0_4:
+        from shared.operations.audit.trail import Audit, Subject
+        from shared.operations.environment.services import Services
+        from shared.operations.environment.target import Target
+    else:
+        from shared.operations.audit import Audit, Subject
+        from shared.operations.services import Services
+        from shared.operations.target import Target
+
+    audit = Audit(Services(app, Target("release", os.environ)), "operator", why)
+    return audit.recording(action, [Subject(*subject, **details)], parameters)
+
+
 async def write_audit_original(app):
-    from shared.operations.audit import Audit, Subject
-    from shared.operations.services import Services
-    from shared.operations.target import Target
     from shared.transports.resubmission import sent_again
 
-    audit = Audit(Services(app, Target("release", os.environ)), "operator", "the producer was fixed")
-    async with audit.recording("Resubmitted", [Subject("x:1", "1/placed", original=ORIGINAL)], {"newId": False}):
+    async with audited(
+        app, "the producer was fixed", "Resubmitted", {"newId": False}, "x:1", "1/placed", original=ORIGINAL
+    ):
         delivery = lib.Delivery(source="q", message_id="json", body=b"")
         return {"messageId": "resubmitted", "properties": sent_again(delivery, "q", "inbox")}
 
@@ -220,12 +234,7 @@ async def write_once_app():
 
 
 async def write_sent_audit_row(app):
-    from shared.operations.audit import Audit, Subject
-    from shared.operations.services import Services
-    from shared.operations.target import Target
-
-    audit = Audit(Services(app, Target("release", os.environ)), "operator", "a test message")
-    async with audit.recording("Sent", [Subject("orders", "3/placed")], {"times": 2}):
+    async with audited(app, "a test message", "Sent", {"times": 2}, "orders", "3/placed"):
         pass
 
 
