@@ -2,7 +2,7 @@
 
 If the event's body or metadata is too large for the row, it is written to a blob before the row is written.
 
-docs/decisions/0004-parking.md explains the design. Errors are classified by status code and exception class, never by
+docs/design.md#parking explains the design. Errors are classified by status code and exception class, never by
 their text.
 """
 

@@ -2,7 +2,7 @@
 
 The host runs a gRPC service named `Settlement`, at the address given on the worker's command line. A request identifies
 its message by lock token. The worker injects this module's client into a function parameter annotated with
-`Settlement`. docs/decisions/0002-own-settlement-client.md explains why Microsoft's client is not used.
+`Settlement`. docs/design.md#the-settlement-client explains why Microsoft's client is not used.
 """
 
 import argparse
