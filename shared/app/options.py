@@ -61,7 +61,7 @@ class ConsumerOptions(TypedDict, total=False):
     call. Pass `Claims(lease=..., skew=...)` to change the lease (30 seconds) or the allowed clock skew (1 minute)."""
     entity_id: Selector
     """The message field, or a function of the `Delivery`, that gives the id of a document that the handler creates. The
-    deduplication marker is then stored inside that document, and never expires."""
+    marker is then stored inside it, and lasts as long as that document."""
     versions: Selector | Versions
     """Pass `Versions("revision", entity="order_id")` to skip a message that is older than the last one applied to its
     entity, with the outcome `Stale`. The version is an integer or a datetime. Without an entity, all messages of a
@@ -73,8 +73,7 @@ class ConsumerOptions(TypedDict, total=False):
     """The largest body to accept, in bytes. A larger one is rejected without being parsed. Defaults to 1 MiB, or to 64
     KiB with `latest_state`."""
     holding: Holding
-    """Pass `Holding(longest=...)` to set how long a failing message is retried. With `release=False`, `seconds=` or
-    `tries=`, a failing message always waits inside its invocation, even if that keeps other messages waiting."""
+    """Pass `Holding(longest=...)` to set how long a failing message is retried."""
     timeout: timedelta | float
     """The longest time for one run of the handler, as a `timedelta` or in seconds. It is then cancelled, which counts
     as an unexpected exception. By default, handlers are cancelled shortly before the host's `functionTimeout`. The

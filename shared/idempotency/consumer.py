@@ -31,6 +31,22 @@ class IdempotentConsumer[M](ConsumerConfig[M]):
 
     A message is rejected if `parse`, `partition`, `identity` or the placement raises a `Rejection` or returns an
     unusable value. Unexpected exceptions, also from the handler, are retried according to `holding`.
+
+    An app that wires this class to the triggers in `transports` by hand needs the extras `cosmos`, `functions`,
+    `outbox`, `parking` and `telemetry`, and must do the following. Its warnings go to `idempotency.configuration`.
+
+    * Register the functions that send published messages (the relay and the sweep) and that reconcile effects. Without
+      a relay, published messages stay in the outbox. Ignore the warning about that if the relay runs in another app.
+    * Set `data_type=BINARY` on the trigger. Otherwise a body field named `MessageId` replaces the message's id.
+    * Pass a `Settlement` to `service_bus.consume`, or set `auto_complete_messages=True` on the trigger. If you do
+      neither and host.json turns off `autoCompleteMessages`, every message is redelivered until it is dead-lettered.
+      Without a settlement, that also happens to a rejected message, and its reason appears only in the log.
+    * Declare a numeric partition key as `/hotelId:number`. As text, it names another partition, and the handler writes
+      a second document.
+    * Give Event Hubs and change feed triggers an unlimited retry policy. Without it, every batch of events raises
+      `EventsAreLost`.
+    * Never acknowledge a message whose outcome is `Rejected`. `consume` returns that outcome instead of raising.
+    * Call `telemetry.quiet_sdks()` at import, and pass the `hook` of `Telemetry.of_process()` to each consumer.
     """
 
     cache: CompletedMarkers | None = None

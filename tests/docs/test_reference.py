@@ -12,11 +12,12 @@ import shared.app
 import shared.telemetry
 import shared.testing
 from docs.site.reference import COMMAND, ROOT, pages
+from docs.site.reference.api import Api
 from docs.site.reference.commands import CommandLine
 from shared.app.decorators import ConsumerApi
 from shared.cli.group import COMMANDS
 
-API_PAGES = ["api.md", "api-testing.md", "api-core.md"]
+API_PAGES = ["api.md", "api-testing.md"]
 
 
 @pytest.fixture(scope="module")
@@ -44,16 +45,25 @@ def test_the_committed_pages_are_up_to_date(generated):
     assert not outdated, f"Run `{COMMAND}`, and commit the result."
 
 
-def test_every_public_name_has_a_section_or_a_row(generated):
+def test_every_public_name_has_a_docstring():
+    api = Api(ROOT)
+    public = {*shared.__all__, *shared.app.__all__, *shared.testing.__all__, *shared.telemetry.__all__}
+    assert sorted(name for name in public if not api.docstring(name)) == []
+
+
+def test_the_methods_of_app_and_work_and_the_testing_names_have_a_section(generated):
     text = "".join(generated[page] for page in API_PAGES)
     described = {name for name, body in sections(text).items() if re.sub(r"(?s)```.*?```", "", body).strip()}
-    for table in re.findall(r"^\| Name \| Meaning \|\n(?:\|.*\n)+", text, re.M):
-        described |= {name for name, meaning in rows(table) if meaning and not meaning.startswith("Type:")}
-    public = {*shared.__all__, *shared.app.__all__, *shared.testing.__all__, *shared.telemetry.__all__}
-    public |= {f"app.{name}" for name in public_members(ConsumerApi)}
     methods = [name for name, _ in inspect.getmembers(shared.SyncUnitOfWork, inspect.isfunction) if name[0] != "_"]
-    public |= {f"work.{name}" for name in methods}
-    assert public - described == set(), "Give each a docstring, and add it to a template in docs/site/reference/."
+    expected = {f"work.{name}" for name in methods}
+    expected |= {f"app.{name}" for name in public_members(ConsumerApi)}
+    expected |= set(shared.testing.__all__)
+    assert expected - described == set(), "Give each a docstring, and add it to a template in docs/site/reference/."
+
+
+def test_the_errors_section_names_every_reason(generated):
+    errors = generated["api.md"].partition("\n## Errors\n")[2].partition("\n## ")[0]
+    assert [reason for reason in shared.Reason if f"`{reason}" not in errors] == []
 
 
 @pytest.mark.parametrize("name", [name for name in public_members(ConsumerApi) if name.startswith(("on_", "once"))])
@@ -61,13 +71,12 @@ def test_a_decorator_lists_exactly_its_options(generated, name):
     accepted = set()
     for each in list(inspect.signature(getattr(ConsumerApi, name)).parameters.values())[1:]:
         accepted |= set(get_args(each.annotation)[0].__annotations__) if each.kind is each.VAR_KEYWORD else {each.name}
-    every_section = sections(generated["api.md"])
-    section = every_section[f"app.{name}"]
-    listed = dict(rows(section))
-    for other, names in re.findall(r"these options of \[`(.+?)`\]\(.+?\):(.+?)\.", section, re.S):
-        listed |= {each: dict(rows(every_section[other]))[each] for each in re.findall(r"`(\w+)`", names)}
-    assert set(listed) == accepted
-    assert [option for option, meaning in listed.items() if not meaning] == []
+    page = generated["api.md"]
+    listed = [option for option, _ in rows(sections(page)[f"app.{name}"])]
+    for option, decorators in re.findall(r"^\| `(\w+)` \| (all|`on_.+?) \|", page, re.M):
+        if name != "once" and (decorators == "all" or f"`{name}`" in decorators):
+            listed.append(option)
+    assert sorted(listed) == sorted(accepted)
 
 
 @pytest.mark.parametrize("page", [*API_PAGES, "cli.md"])

@@ -12,7 +12,7 @@ from typing import Any
 
 import griffe
 
-from .markdown import blocks, code_list, fill, link, table
+from .markdown import blocks, code_list, fill, table
 
 _ARGUMENT = re.compile(r"^\* `(\w+)`: (.*(?:\n  .*)*)\n?", re.MULTILINE)
 """A docstring describes an argument in a list item that starts with the argument's name and a colon."""
@@ -27,7 +27,12 @@ class Api:
         package = griffe.load("shared", search_paths=[root], allow_inspection=False)
         modules = [package[name] for name in ("idempotency", "app", "testing", "telemetry")]
         self._public = {str(name): module[str(name)].final_target for module in modules for name in module.exports}
-        self._described_under: dict[str, str] = {}
+        self._decorators_of: dict[Any, list[str]] = {}
+        for name, member in self._find("IdempotentApp").all_members.items():
+            if name.startswith("on_"):
+                keywords = _parameters(member)[-1]
+                for option in _options(member.modules_collection[keywords.annotation.slice.canonical_path]):
+                    self._decorators_of.setdefault(option, []).append(name)
 
     def entry(self, name: str, title: str = "") -> str:
         """A section for something that users call: its signature, its docstring and a table of its arguments."""
@@ -39,29 +44,32 @@ class Api:
         signature = _signature(target, title, types=not rows)
         return blocks(f"### `{title}`", _fence(signature), _prose(target), table(("Argument", "Type", "Meaning"), rows))
 
-    def decorator(self, name: str, *, required: str = "container, partition", first: str = "") -> str:
-        """A section for an `on_*` decorator. Options that an earlier section describes are only named.
-
-        `first` names the options to put at the top of the table, separated by spaces.
-        """
+    def decorator(self, name: str, *, required: str = "container, partition") -> str:
+        """A section for an `on_*` decorator, with the options that no other decorator takes."""
         target, title = self._find(f"IdempotentApp.{name}"), f"app.{name}"
-        *sources, keywords = _parameters(target)
+        sources = _parameters(target)[:-1]
         meanings = _meanings(target)
         rows = [(f"`{each.name}`", _type(each.annotation), meanings.get(each.name, "")) for each in sources]
-        shared: dict[str, list[str]] = {}
-        options = _options(target.modules_collection[keywords.annotation.slice.canonical_path])
-        for option in [*map(options.pop, first.split()), *options.values()]:
-            if (first := self._described_under.setdefault(option.path, title)) == title:
+        for option, decorators in self._decorators_of.items():
+            if decorators == [name]:
                 rows.append((f"`{option.name}`", _type(option.annotation), _prose(option)))
-            else:
-                shared.setdefault(first, []).append(option.name)
         return blocks(
             f"### `{title}`",
             _fence(f"@{title}({', '.join(each.name for each in sources)}, *, {required}, **options)"),
             _prose(target),
             table(("Option", "Type", "Meaning"), rows),
-            *(fill(f"It also takes these options of {link(at)}: {code_list(each)}.") for at, each in shared.items()),
         )
+
+    def shared_options(self, names: str) -> str:
+        """A table of options that several decorators take. Their names are separated by spaces."""
+        every_decorator = max(self._decorators_of.values(), key=len)
+        rows = []
+        for name in names.split():
+            for option, decorators in self._decorators_of.items():
+                if option.name == name:
+                    taken_by = "all" if decorators == every_decorator else code_list(decorators)
+                    rows.append((f"`{name}`", taken_by, _type(option.annotation), _prose(option)))
+        return table(("Option", "Decorators", "Type", "Meaning"), rows)
 
     def value(self, name: str, *only: str, omit: Collection[str] = ()) -> str:
         """A section for an object that users receive: its docstring and its members."""
@@ -91,8 +99,6 @@ class Api:
             meaning = _prose(target)
             if target.is_type_alias:
                 meaning += f" Type: {_type(target.value)}."
-            elif target.is_class and any(str(base) == "StrEnum" for base in target.bases):
-                meaning += f" Values: {code_list(each for each in target.attributes if each.isupper())}."
             elif target.is_function or (arguments and _parameters(target)):
                 name = _signature(target, name)
             rows.append((f"`{name}`", meaning))
@@ -117,10 +123,10 @@ def _meanings(target: Any) -> dict[str, str]:
     return meanings
 
 
-def _options(options: Any) -> dict[str, Any]:
+def _options(options: Any) -> list[Any]:
     """The keys of a `TypedDict`, starting with the inherited ones."""
-    inherited = {name: each for base in options.resolved_bases for name, each in _options(base).items()}
-    return inherited | dict(options.members)
+    inherited = [option for base in options.resolved_bases for option in _options(base)]
+    return [*inherited, *options.members.values()]
 
 
 def _parameters(target: Any) -> list[Any]:

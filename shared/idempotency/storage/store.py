@@ -90,6 +90,11 @@ class Store(Protocol):
 
     Reads must be monotonic within a process: they see everything that earlier reads and commits saw. Otherwise a
     duplicate could see its own documents, miss its marker and be rejected.
+
+    A store supports more features if it also implements `FilteringStore` (for `work.find`), `OutboxStore`, `ClaimStore`
+    or `IndexedStore`. If its reads can lag behind commits, it must implement `ReplicatedStore`. A store that wraps
+    another must forward `find` and `latest_bookmark`. For documents to expire, honour `ttl` in the bodies that you
+    write, and return it as `Document.ttl`.
     """
 
     @property

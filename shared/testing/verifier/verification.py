@@ -57,20 +57,26 @@ async def verify(
 
     Raises `AssertionError`, with the shortest failing schedule found, in these cases:
 
-    * A handler raises an exception.
-    * An effect is repeated, or is made without a matching commit.
     * The documents and published messages could not have resulted from processing each message once, one at a time.
-    * An effect was called with arguments that do not fit those documents.
-    * Two different published messages have the same id.
+    * An effect is repeated, is not part of a commit, or is left without compensation after its message lost a race.
+    * An effect's `request=` is outdated when the handler commits. Without `request=`, this applies to the strings and
+      numbers that are bound with `functools.partial`.
+    * Two different messages to one queue or topic have the same id, so that the broker would drop one.
+    * One of the app's consumers rejects a message that the app published, because it is invalid or reuses an id.
     * A task or helper that was not awaited uses the unit of work.
+    * A handler raises an unexpected exception, or a message is invalid or never completes.
     * The invariant does not hold.
 
-    Likely mistakes, such as a result that no serial order gives, are warnings. They fail a strict app.
+    It also notices the library's likely mistakes, and two more: a task that finishes after its handler, and a handler's
+    result that no serial order gives, such as one ticket number for two requests. These fail a strict app, and are
+    otherwise warnings.
 
     * `app`: the app or blueprint to run.
     * `messages`: 1 to 26 inputs. A tuple stands for `Message(source, body)`.
     * `documents`: a `(container, partition, document)` tuple for each document that exists at the start.
-    * `ignore`: names or dotted paths of fields that may differ between runs, such as timestamps.
+    * `ignore`: names or dotted paths of fields that may differ between runs, such as timestamps. Generated ids and
+      times in requests and results are recognised without it. A path such as `result.count` allows an approximate
+      result.
     * `invariant`: a function or coroutine function that receives the `Run` of each schedule. It fails by raising, or by
       returning a false value other than None.
     * `effects`: fakes for external calls, as for `Harness`.
