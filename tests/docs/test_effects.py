@@ -1,6 +1,7 @@
 """Tests the handlers in docs/effects.md with concurrent messages."""
 
 import asyncio
+import socket
 from datetime import timedelta
 from types import SimpleNamespace
 
@@ -8,7 +9,7 @@ import pytest
 from aiohttp import web
 from aiohttp.test_utils import TestServer
 
-from shared.idempotency import Done
+from shared.idempotency import Done, NotPerformed
 from shared.testing import Harness, verify
 
 from .pages import load
@@ -42,58 +43,54 @@ def provider():
 @pytest.fixture
 def harness(provider):
     page = load("effects.md")
-    page.http = provider.request
+    page.call_provider = provider.request
     return Harness(page.app, real_effects=True)
 
 
-def book(harness, buyer):
-    return harness.send("bookings", {"show_id": "s", "seat": 1, "buyer": buyer, "cents": 5}, message_id=buyer)
+def buy(harness, card):
+    return harness.send("memberships", {"customer_id": "c", "card": card, "cents": 5}, message_id=card)
 
 
-async def test_only_the_buyer_who_gets_the_seat_pays(harness, provider):
-    assert (await book(harness, "empty")).result == "declined"
-    outcomes = await asyncio.gather(*(book(harness, buyer) for buyer in "abcabc"))
-    assert sorted(each.result for each in outcomes) == ["booked"] * 2 + ["sold out"] * 4
-    winner = (await harness.get("shows", "s", "seat-1"))["buyer"]
-    for buyer in "abc":
-        assert sum(cents for account, cents in provider.transfers if account == buyer) == (-5 if buyer == winner else 0)
+async def test_only_the_card_that_gets_the_membership_pays(harness, provider):
+    assert (await buy(harness, "empty")).result == "declined"
+    outcomes = await asyncio.gather(*(buy(harness, card) for card in "abcabc"))
+    assert sorted(each.result for each in outcomes) == ["already a member"] * 4 + ["sold"] * 2
+    winner = (await harness.get("customers", "c", "membership"))["card"]
+    for card in "abc":
+        assert sum(cents for account, cents in provider.transfers if account == card) == (-5 if card == winner else 0)
     assert any(cents > 0 for _, cents in provider.transfers)
 
 
-async def test_two_buyers_of_one_seat_pass_verify():
-    refunds = set()
-    messages = [("bookings", {"show_id": "s", "seat": 1, "buyer": buyer, "cents": 5}) for buyer in "ab"]
+async def test_two_purchases_of_one_membership_pass_verify():
+    repaid = set()
+    messages = [("memberships", {"customer_id": "c", "card": card, "cents": 5}) for card in "ab"]
     await verify(
-        load("effects.md").app, messages, effects={"refund": lambda call: refunds.add(tuple(call.args[0].values()))}
+        load("effects.md").app, messages, effects={"repay": lambda call: repaid.add(tuple(call.args[0].values()))}
     )
-    assert refunds == {("a", 5), ("b", 5)}
+    assert repaid == {("a", 5), ("b", 5)}
 
 
-async def test_each_artist_is_paid_once(harness, provider):
-    message = {"show_id": "s", "shares": {"x": 1, "y": 2, "z": 3}}
-    await asyncio.gather(*(harness.send("royalties", message, message_id="m") for _ in range(3)))
-    assert provider.transfers == list(message["shares"].items())
+async def test_each_card_of_a_split_bill_is_charged_once(harness, provider):
+    bill = {"customer_id": "c", "cards": {"x": 1, "y": 2, "z": 3}}
+    await asyncio.gather(*(harness.send("split-bills", bill, message_id="m") for _ in range(3)))
+    assert provider.transfers == [("x", -1), ("y", -2), ("z", -3)]
 
 
-async def test_the_takings_are_withdrawn_once_although_two_settlements_race(harness, provider):
-    await harness.seed("shows", "s", {"id": "takings", "cents": 70})
-    await asyncio.gather(*(harness.send("settlements", {"show_id": "s", "account": "a"}) for _ in range(2)))
+async def test_a_debt_is_charged_once_although_two_collections_race(harness, provider):
+    await harness.seed("customers", "c", {"id": "debt", "cents": 70})
+    await asyncio.gather(*(harness.send("due-debts", {"customer_id": "c", "card": "a"}) for _ in range(2)))
     await harness.advance(timedelta(minutes=5))
-    assert sum(cents for _, cents in provider.transfers) == 70
+    assert provider.transfers == [("a", -70)]
     assert harness.rejected() == []
 
 
-async def test_a_slow_model_is_asked_again_after_a_failure():
-    page, statuses = load("effects.md"), [504, 200]
-
-    async def model(method, path, json):
-        await asyncio.sleep(45)
-        return statuses.pop(0), {"summary": json["text"][:4]}
-
-    page.http = model
-    harness = Harness(page.app, real_effects=True)
-    await harness.send("reviews", {"show_id": "s", "id": 1, "text": "Good show"})
-    assert (await harness.get("shows", "s", "review-1"))["summary"] == "Good"
+async def test_a_refused_connection_is_not_performed():
+    page = load("effects.md")
+    with socket.socket() as not_listening:
+        not_listening.bind(("127.0.0.1", 0))
+        page.payments_url = SimpleNamespace(value=f"http://127.0.0.1:{not_listening.getsockname()[1]}")
+        with pytest.raises(NotPerformed):
+            await page.transfer({"account": "a", "cents": 5}, "key")
 
 
 async def test_the_client_works_over_http():
@@ -105,4 +102,4 @@ async def test_the_client_works_over_http():
     async with TestServer(app) as server:
         page.payments_url = SimpleNamespace(value=str(server.make_url("")))
         assert await page.transfer({"account": "a", "cents": 5}, "known") == {"id": "t"}
-        assert [await page.look_up(key) for key in ("known", "other")] == [Done({"id": "t"}), None]
+        assert [await page.look_up_transfer(key) for key in ("known", "other")] == [Done({"id": "t"}), None]

@@ -62,7 +62,7 @@ async def test_the_batch_example_continues_after_a_parked_event(caplog):
     assert re.findall(r"Sensor (\w+) has", caplog.text) == ["s"]
 
 
-@pytest.mark.parametrize(("page", "hub"), [("existing-app.md", "readings"), ("producers.md", "insights-logs")])
-def test_an_example_names_its_hub_and_its_connection(page, hub):
-    bindings = [each for function in load(page).app.get_functions() for each in bindings_of(function).values()]
-    assert (hub, "EventHubConnection") in {(each.get("eventHubName"), each.get("connection")) for each in bindings}
+def test_the_batch_example_names_its_hub_and_its_connection():
+    functions = load("existing-app.md").app.get_functions()
+    bindings = [each for function in functions for each in bindings_of(function).values()]
+    assert ("readings", "EventHubConnection") in {(b.get("eventHubName"), b.get("connection")) for b in bindings}

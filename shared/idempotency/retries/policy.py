@@ -151,7 +151,29 @@ class Situation:
 
 
 def decide(failing: Situation, holding: Holding) -> Action:
-    """Choose the next action for a failing message. The first rule that matches decides."""
+    """Choose the next action for a failing message. The first row that matches decides.
+
+    `Situation` defines the terms. A message is at fault if it raised an unexpected exception and is blamed.
+
+    | Source     | The failing message                                                       | Action  |
+    |------------|---------------------------------------------------------------------------|---------|
+    | any        | was rejected before, and raises an unexpected exception again             | reject  |
+    | event hub  | is at fault, and has raised a known fault twice                           | reject  |
+    | busy queue | is at fault and has had ten deliveries, and others succeed                | reject  |
+    | busy queue | has failed for `longest` by both age and deliveries, and others succeed   | reject  |
+    | busy queue | has at least ten deliveries left                                          | release |
+    | busy queue | raised an unexpected exception, has a delivery left, and others succeed   | release |
+    | event hub  | has just raised a known fault for the second time                         | probe   |
+    | any        | has retry budget left                                                     | wait    |
+    | any        | is at fault, and has failed in `tries` invocations                        | reject  |
+    | any        | has waited for `longest`                                                  | reject  |
+    | any        | has raised an unexpected exception in `tries` invocations, or a known one | probe   |
+    | event hub  | has raised one content error in `tries` invocations, and `has_committed`  | reject  |
+    | any        | matches no other row                                                      | abandon |
+
+    While the provider is down, `longest` does not apply, and a transient failure is released only if others succeed.
+    The times that result are listed in docs/failures.md, and tests/docs/test_failures.py measures them.
+    """
     longest = holding.longest.total_seconds()
     at_fault = failing.unexpected and failing.blamed
     had_all_tries = failing.had_all_tries(holding)
