@@ -108,7 +108,7 @@ resource serviceAlert 'Microsoft.Insights/metricAlerts@2018-03-01' = [for alert 
 }]
 
 // Fires for each queue or topic that has dead-lettered messages. Subscriptions have no metrics of their own, so a
-// topic's metric covers all of its subscriptions (see docs/deploying.md).
+// topic's metric covers all of its subscriptions.
 resource deadLetters 'Microsoft.Insights/metricAlerts@2018-03-01' = if (uses.serviceBus) {
   name: 'dead-letters'
   location: 'global'

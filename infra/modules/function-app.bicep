@@ -28,8 +28,7 @@ param tags object
 var instanceMemoryMB = 2048
 
 // The scale-out limit for each function. 40 is the lowest value that all versions of Flex Consumption accept. With 16
-// concurrent messages per instance, the database becomes the bottleneck before this limit is reached; see
-// docs/reference/host-settings.md.
+// concurrent messages per instance, the database becomes the bottleneck before this limit is reached.
 var maximumInstanceCount = 40
 
 // Concurrent HTTP requests per instance. The default for Python is 1, which starts an instance for every concurrent

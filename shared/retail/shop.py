@@ -1,4 +1,8 @@
-"""Combines the sample's modules into one blueprint, so that another app can run the consumers of function_app.py."""
+"""Combines the sample's modules into one blueprint, so that another app can run the consumers of function_app.py.
+
+The two consumers that function_app.py declares itself are also declared in `orders` and `stock`. Change their
+options in both places.
+"""
 
 from ..app import IdempotentBlueprint
 from . import closing, customers, entities, notifications, orders, payments, prices, shipping, steps, stock

@@ -1,18 +1,11 @@
-"""Compares the tables in docs/reference/host-settings.md with host.json, the code and the Bicep templates."""
+"""Compares the tables in docs/reference/settings.md with host.json and the Bicep templates."""
 
 import json
 import re
-from datetime import timedelta
 
-from shared.app.infrastructure.topology import Topology
-from shared.app.wiring import triggers
-from shared.idempotency import Holding
-from shared.transports import event_hubs, service_bus
 from tests.infra.tree import ROOT, files
 
-from .test_entities import retries
-
-PAGE = (ROOT / "docs" / "reference" / "host-settings.md").read_text()
+PAGE = (ROOT / "docs" / "reference" / "settings.md").read_text()
 
 
 def leaves(value, path=""):
@@ -35,32 +28,11 @@ def test_every_extension_setting_is_documented_with_its_value_and_a_reason():
     assert all(len(why) > 40 for _, _, why in rows("host.json"))
 
 
-def test_other_documented_defaults_match_the_code():
-    documented = {name: value for name, value, _, _ in rows("Other defaults")}
-    topology = Topology.read(ROOT / "topology.json")
-    subscriptions = [each for topic in topology.topics.values() for each in topic.subscriptions.values()]
-    queues = [*topology.queues.values(), *subscriptions]
-    assert {queue.lock_duration for queue in queues} == {
-        timedelta(minutes=int(documented.pop("Lock duration").split()[0]))
-    }
-    for row, sessions in (("Deliveries", False), ("Deliveries with sessions", True)):
-        counts = {str(queue.max_delivery_count) for queue in queues if queue.requires_session == sessions}
-        assert counts == {documented.pop(row)}
-    assert documented.pop("Retry budget, Service Bus") == f"{service_bus.PATIENCE:.0f} s"
-    assert documented.pop("Retry budget, unexpected exceptions") == f"{Holding().seconds:.0f} s"
-    assert documented.pop("Retry budget, Event Hubs") == f"{event_hubs.PATIENCE:.0f} s"
-    for retry in retries().values():
-        policy = (retry["max_retry_count"], retry["minimum_interval"], retry["maximum_interval"])
-        assert policy == ("-1", "00:00:01", "00:01:00")
-    assert documented.pop("Retry policy, hubs and change feed") == "unlimited, 1 s to 1 min apart"
-    assert documented.pop("Change feed polling") == f"{triggers.FEED_POLL_MILLISECONDS} ms apart"
-    assert documented.pop("Change feed page") == f"{triggers.FEED_PAGE} documents"
-    app = files()["function-app"].variables
-    assert documented.pop("Maximum instances") == f"{app['maximumInstanceCount']} for each function"
-    assert documented.pop("Always-ready instances per relay") == str(app["relayInstances"])
-    assert documented.pop("Instance memory") == f"{app['instanceMemoryMB']} MB"
-    assert documented.pop("HTTP concurrency") == str(app["httpConcurrency"])
-    assert documented == {}
+def test_the_documented_values_of_the_function_app_match_its_template():
+    documented = {name.strip("`"): int(value.strip("`")) for name, value, _ in rows("The function app")}
+    variables = files()["function-app"].variables
+    names = ("instanceMemoryMB", "maximumInstanceCount", "httpConcurrency", "relayInstances")
+    assert documented == {name: variables[name] for name in names}
 
 
 def test_files_that_the_page_names_exist():
