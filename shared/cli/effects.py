@@ -66,12 +66,9 @@ async def _resolve(
 async def _relist(operator: Operator, dry_run: bool, why: str | None) -> ExitCode:
     """Find the calls that version 0.1.0 left out of `effects list`.
 
-    Suppose that a handler charged a card, and its next external call was refused. The message was rejected, so the
-    customer has paid for nothing. Version 0.1.0 did not show such a charge in `effects list`, and stored it in a record
-    that expires. This command adds those calls to the list and keeps their records. It makes no external call.
-
-    Run it once, when no instance runs 0.1.0 any more. It is safe to repeat. It reads every deduplication marker in the
-    containers whose consumers make external calls. Exit code 1 if it skipped a marker that changed during the scan.
+    These are completed calls of a message whose next call was declined. Run it once, when no instance runs 0.1.0 any
+    more. It reads every marker of the consumers that have effects, makes no external call, and is safe to repeat. Exit
+    code 1 if it skipped a marker that changed during the scan.
     """
     audit = await operator.begin_change(why, dry_run=dry_run)
     gaps, items = Gaps(), []

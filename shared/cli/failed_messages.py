@@ -110,7 +110,7 @@ def _source(operator: Operator) -> FailedMessages:
 @click.command("list")
 @_filters
 @limit_option
-@click.option("--settled", is_flag=True, help="Include parked events that were resubmitted or discarded.")
+@click.option("--settled", is_flag=True, help="Only for `parked`: include resubmitted and discarded events.")
 @operator_command
 async def _list(operator: Operator, limit: int | None, **filters: Any) -> None:
     """List messages, oldest first."""

@@ -31,8 +31,8 @@ def sections(text):
 
 
 def rows(text):
-    """The name in the first cell and the meaning in the last cell of each table row."""
-    return re.findall(r"^\| `(?:await )?([\w.-]+).*\| (.*) \|$", text, re.M)
+    """The name in the first filled cell and the meaning in the last cell of each table row."""
+    return re.findall(r"^\|(?:  \|)? `(?:await )?([\w.-]+).*\| (.*) \|$", text, re.M)
 
 
 def public_members(kind):
@@ -86,9 +86,10 @@ def test_every_row_has_a_meaning(generated, page):
 
 def test_the_command_reference_has_every_command_and_the_common_options_once(generated):
     commands = sections(generated["cli.md"])
-    assert set(COMMANDS) < set(commands)
-    assert "`--dry-run`" in commands["dead-letters resubmit"]
-    assert "`--dry-run`" in commands["dead-letters discard"]
+    assert set(COMMANDS) == set(commands)
+    resubmit, _, discard = commands["dead-letters"].partition("| `resubmit ")[2].partition("| `discard ")
+    assert "| `--dry-run` |" in resubmit
+    assert "`--dry-run`" in discard
     assert [name for name, _ in rows(generated["cli.md"])].count("--from-env") == 1
 
 

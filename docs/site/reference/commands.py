@@ -2,12 +2,11 @@
 
 import inspect
 import re
-import textwrap
 from collections.abc import Iterator
 
 import click
 
-from .markdown import blocks, code_list, fill, link, table
+from .markdown import blocks, code_list, link, table
 
 _LITERAL = re.compile(r"`[^`]*`|((?<![\w-])--\w[\w-]*|[\w:/]*(?:<\w+>/?)+)")
 """Matches code, or captures an option's name or a `<placeholder>` that is not yet marked as code."""
@@ -19,9 +18,6 @@ class CommandLine:
     def __init__(self, group: click.Group, program: str) -> None:
         self._root = click.Context(group, info_name=program)
         self._common = _options(self._root)
-
-    def introduction(self) -> str:
-        return _prose(self._root.command.help or "")
 
     def common_options(self) -> str:
         return table(("Option", "Meaning"), self._common)
@@ -36,31 +32,45 @@ class CommandLine:
         sections: list[str] = []
         first_with: dict[tuple[click.Command, ...], str] = {}
         for context in _subcommands(self._root):
-            name, children = context.info_name or "", list(_subcommands(context))
+            name = context.info_name or ""
+            children = list(_subcommands(context))
             first = first_with.setdefault(tuple(each.command for each in children), name)
-            described: set[tuple[str, str]] = set()
-            sections.append(self._section(context, described))
-            if children and first != name:
-                sections.append(f"It has the same subcommands and options as {link(first)}.")
+            if not children:
+                options = table(("Option", "Meaning"), self._own_options(context))
+                usage = "" if _usage(context) == name else f"Usage: `{_usage(context)}`"
+                sections += [f"## `{name}`", _purpose(context), usage, options]
+            elif first == name:
+                sections += [f"## `{name}`", _prose(context.command.help or ""), self._subcommand_table(children)]
             else:
-                sections += [self._section(each, described) for each in children]
+                same = f"It has the same subcommands and options as {link(first)}."
+                sections += [f"## `{name}`", f"{_purpose(context)} {same}"]
         return blocks(*sections)
 
-    def _section(self, context: click.Context, described: set[tuple[str, str]]) -> str:
-        """Describe one command. Options that are in `described` are only named, and the others are added to it."""
-        path = context.command_path.split()
-        options = [each for each in _options(context) if each not in self._common]
-        new = [each for each in options if each not in described]
-        repeated = [re.split(r"[ `]", label)[1] for label, meaning in options if (label, meaning) in described]
-        described.update(new)
-        pieces = [each for each in context.command.collect_usage_pieces(context) if options or each != "[OPTIONS]"]
-        return blocks(
-            f"{'#' * len(path)} `{' '.join(path[1:])}`",
-            "" if isinstance(context.command, click.Group) else f"```text\n{' '.join(path + pieces)}\n```",
-            _prose(context.command.help or ""),
-            table(("Option", "Meaning"), new),
-            fill(f"{'Other options' if new else 'Options'}, as above: {code_list(repeated)}.") if repeated else "",
-        )
+    def _subcommand_table(self, children: list[click.Context]) -> str:
+        """An option that an earlier subcommand also has is only named."""
+        rows: list[tuple[str, str, str]] = []
+        described: set[tuple[str, str]] = set()
+        for context in children:
+            options = self._own_options(context)
+            repeated = [re.split(r"[ `]", label)[1] for label, meaning in options if (label, meaning) in described]
+            also = f" Options as above: {code_list(repeated)}." if repeated else ""
+            rows.append((f"`{_usage(context)}`", "", _purpose(context) + also))
+            rows += [("", label, meaning) for label, meaning in options if (label, meaning) not in described]
+            described.update(options)
+        return table(("Subcommand", "Option", "Meaning"), rows)
+
+    def _own_options(self, context: click.Context) -> list[tuple[str, str]]:
+        return [each for each in _options(context) if each not in self._common]
+
+
+def _usage(context: click.Context) -> str:
+    arguments = [each for each in context.command.collect_usage_pieces(context) if each != "[OPTIONS]"]
+    return " ".join([context.info_name or "", *arguments])
+
+
+def _purpose(context: click.Context) -> str:
+    """Return the first paragraph of a command's help text."""
+    return _prose(context.command.help or "").partition("\n\n")[0]
 
 
 def _subcommands(context: click.Context) -> Iterator[click.Context]:
@@ -89,12 +99,4 @@ def _options(context: click.Context) -> list[tuple[str, str]]:
 
 
 def _prose(text: str) -> str:
-    """Convert a help text. A paragraph that Click does not rewrap has an introducing line, and then literal lines."""
-    paragraphs = []
-    for paragraph in inspect.cleandoc(text).split("\n\n"):
-        literal = ""
-        if paragraph.startswith("\b\n"):
-            paragraph, _, lines = paragraph.removeprefix("\b\n").partition("\n")
-            literal = f"```text\n{textwrap.dedent(lines)}\n```"
-        paragraphs += [_LITERAL.sub(lambda found: f"`{found[1]}`" if found[1] else found[0], paragraph), literal]
-    return blocks(*paragraphs)
+    return _LITERAL.sub(lambda found: f"`{found[1]}`" if found[1] else found[0], inspect.cleandoc(text))
