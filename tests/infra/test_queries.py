@@ -39,7 +39,9 @@ METRIC_QUERIES = {
     )
 }
 WORKSPACE_QUERIES = {name: path for name, path in QUERIES.items() if path.parent.name == "workspace-alerts"}
-PAGE = (ROOT / "docs" / "reference" / "telemetry.md").read_text()
+REFERENCE = (ROOT / "docs" / "reference" / "telemetry.md").read_text()
+MESSAGE_FIELDS = REFERENCE.partition("The *message fields* are ")[2].partition("\n")[0]
+PAGE = REFERENCE.replace("the message fields", MESSAGE_FIELDS)
 METRICS = {
     name: set(re.findall(r"`(\w+)`", attributes))
     for name, attributes in re.findall(r"^\| `(idempotency\.[\w.]+)` \| \w+ \|[^|]*\|([^|]*)\|", PAGE, re.MULTILINE)

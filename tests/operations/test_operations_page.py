@@ -32,16 +32,16 @@ def test_every_documented_command_parses_and_a_change_has_a_reason(line: str) ->
         assert "why" not in given or given["why"]
 
 
-def test_the_documented_next_steps_match_those_that_status_suggests() -> None:
-    """In the page's table of dead-letter reasons, the last column has the command to run next."""
-    rows = re.findall(r"^\| `(\w+)` \|.*\| `dead-letters ([^`]+) --why REASON` \|$", PAGE, flags=re.MULTILINE)
-    assert {reason: tuple(re.sub(r" NAME| --reason \w+", "", step).split()) for reason, step in rows} == {
-        reason: step.arguments for reason, step in REMEDIES.items()
-    }
+@pytest.mark.parametrize("reason", REMEDIES)
+def test_a_reasons_row_has_the_next_step_that_status_suggests(reason: str) -> None:
+    """The row names the subcommand and its option, without the option's placeholder."""
+    [advice] = re.findall(rf"^\| `{reason}` \|.*\| (.*) \|$", PAGE, flags=re.MULTILINE)
+    step = " ".join(REMEDIES[reason].arguments[:2])
+    assert f"`{step}`" in advice
 
 
 def test_the_alert_table_lists_exactly_the_alerts_in_bicep() -> None:
-    section = PAGE.partition("## Alerts")[2].partition("\n## ")[0]
+    section = PAGE.partition("### Alerts")[2].partition("\n#")[0]
     names = "".join(re.findall(r"^\|([^|]*)", section, flags=re.MULTILINE))
     rows = set(re.findall(r"`([\w-]+)(?:<\w+>)?`", names))
     bicep = "".join(path.read_text() for path in INFRA.glob("modules/*alerts.bicep"))

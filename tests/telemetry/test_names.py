@@ -42,6 +42,7 @@ from tests.support.listening import (
 )
 
 PAGE = (Path(__file__).parents[2] / "docs" / "reference" / "telemetry.md").read_text()
+MESSAGE_FIELDS = PAGE.partition("The *message fields* are ")[2].partition("\n")[0]
 _STANDARD_FIELDS = set(vars(logging.makeLogRecord({}))) | {"message"}
 _BACKGROUND_EVENTS = OutboxSent | OutboxParked | OutboxWaiting | RelayRetrying | ClaimLeft
 # The allowed metric attributes. Each has few distinct values, and none identifies a message.
@@ -59,8 +60,9 @@ def section(title: str) -> list[list[str]]:
 
 
 def names(cell: str) -> set[str]:
-    """Return the names that a table cell puts in backticks."""
-    return set(re.findall(r"`([^`]+)`", cell))
+    """Return the names that a table cell puts in backticks, or refers to as the message fields."""
+    expanded = cell.replace("the message fields", MESSAGE_FIELDS)
+    return set(re.findall(r"`([^`]+)`", expanded))
 
 
 def emit_everything() -> tuple[Listener, list[logging.LogRecord]]:

@@ -34,7 +34,7 @@ type Row = Mapping[str, Any]
 
 
 class NoTelemetry(Exception):
-    """Application Insights cannot be queried. The error message briefly states why; see docs/reference/limits.md."""
+    """Application Insights cannot be queried. The error message briefly states why."""
 
 
 async def ask(services: Services, query: str, given: str = "") -> Sequence[Row]:

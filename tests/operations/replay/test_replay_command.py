@@ -154,7 +154,7 @@ async def test_a_dry_run_names_a_missing_message_and_a_replay_processes_it(hotel
     assert "a.jsonl:1: Missing (message b-17): Not previously processed." in runs[0].err
 
 
-PAGE = (ROOT / "docs/replay.md").read_text()
+PAGE = (ROOT / "docs/recovery.md").read_text()
 
 
 def test_the_guide_names_every_field_of_an_entry():
