@@ -1,7 +1,8 @@
-"""Test helpers that run a loyalty-card example app from the docs and kill its worker during a commit."""
+"""Test helpers that run a loyalty-card app and kill its worker during a commit."""
 
 import asyncio
 import json
+import runpy
 import shutil
 import sys
 from contextlib import asynccontextmanager
@@ -13,7 +14,7 @@ from azure.servicebus.aio import ServiceBusClient
 
 from local.stack import Stack
 from shared.app import declarations_of
-from tests.docs.pages import ROOT, app_of, load
+from tests.docs.pages import ROOT
 
 from .desk import Desk
 
@@ -23,17 +24,18 @@ CARDS = [(tenant, member) for tenant in TENANTS for member in (0, 7)]
 PURCHASES = [{"tenant": tenant, "member": member, "points": p} for tenant, member in CARDS for p in (1, 10, 100)]
 
 
-def write_app(page, folder):
-    """Write a documentation page's example to `folder` as a function app, and return the app's topology."""
-    (folder / "function_app.py").write_text(app_of(page))
+def write_app(source, folder):
+    """Write this code to `folder` as a function app, and return the app's topology."""
+    file = folder / "function_app.py"
+    file.write_text(source)
     shutil.copy(ROOT / "host.json", folder)
-    return declarations_of(load(page).app).topology.to_json()
+    return declarations_of(runpy.run_path(str(file))["app"]).topology.to_json()
 
 
 @asynccontextmanager
-async def running(page, folder, **settings):
+async def running(source, folder, **settings):
     topology = folder / "services.json"
-    content = await asyncio.to_thread(write_app, page, folder)
+    content = await asyncio.to_thread(write_app, source, folder)
     # The local stack always starts Cosmos DB, so it needs a database name even if the app uses none.
     topology.write_text(json.dumps({"database": "unused"} | content))
     options = {"app_dir": folder, "topology": topology, "logs": folder / "logs"}

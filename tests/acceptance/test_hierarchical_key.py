@@ -5,16 +5,17 @@ import json
 from azure.cosmos.aio import CosmosClient
 
 from local.stack import EMULATOR_KEY
+from tests.docs.pages import app_of
 
 from .loyalty import PURCHASES, TENANTS, running
 
 
 async def test_a_killed_worker_loses_and_doubles_nothing(tmp_path):
     async with (
-        running("existing-data.md", tmp_path) as app,
+        running(app_of("existing-data.md"), tmp_path) as app,
         CosmosClient(app.desk.stack.cosmos.endpoint, EMULATOR_KEY) as cosmos,
     ):
-        desk, members = app.desk, cosmos.get_database_client("loyalty").get_container_client("members")
+        desk, members = app.desk, cosmos.get_database_client("shop").get_container_client("members")
 
         async def documents(where):
             return [each async for each in members.query_items(f"SELECT * FROM c WHERE {where}")]  # noqa: S608

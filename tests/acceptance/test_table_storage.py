@@ -1,4 +1,4 @@
-"""Runs the documentation's Table storage example in the Functions Python worker, without a Cosmos DB connection."""
+"""Runs an app that has only a table in the Functions Python worker, without a Cosmos DB connection."""
 
 import asyncio
 import json
@@ -18,7 +18,20 @@ from tests.support.table_proxy import table_proxy
 
 from .loyalty import PURCHASES, TENANTS, running, write_app
 
-PAGE = "table-storage.md"
+APP = """
+from idempotent_consumers import UnitOfWork
+from idempotent_consumers.app import IdempotentApp
+
+app = IdempotentApp(strict=True)
+members = app.table("members", partition_key="/tenant")
+
+
+@app.on_queue("purchases", container=members, partition="tenant")
+async def earn_points(purchase: dict, work: UnitOfWork) -> None:
+    id = f"card-{purchase['member']}"
+    card = await work.get(id) or {"id": id, "points": 0}
+    work.upsert(card | {"points": card["points"] + purchase["points"]})
+"""
 
 
 @pytest.fixture
@@ -53,7 +66,7 @@ async def test_a_killed_worker_loses_and_doubles_nothing(storage, tmp_path):
         table_proxy(storage, intercept) as proxied,
     ):
         await table.create_table()
-        async with running(PAGE, tmp_path, AzureWebJobsStorage=proxied, CosmosConnection="") as app:
+        async with running(APP, tmp_path, AzureWebJobsStorage=proxied, CosmosConnection="") as app:
             await app.assert_survives_a_kill(held=held, release=release, points=points)
             assert "members before: card-" in await app.operate("explain", "m0")
             assert "table members" in await app.operate("doctor")
@@ -61,7 +74,7 @@ async def test_a_killed_worker_loses_and_doubles_nothing(storage, tmp_path):
 
 def test_dev_creates_the_table_and_starts_no_cosmos_db(tmp_path):
     (folder := tmp_path / "app").mkdir()
-    write_app(PAGE, folder)
+    write_app(APP, folder)
     (folder / "purchase.json").write_text(json.dumps(PURCHASES[0]))
     (command := tmp_path / "idempotent-consumers").write_text(
         f'#!/bin/sh\nexec "{sys.executable}" -m shared.cli "$@"\n'

@@ -11,7 +11,7 @@ from shared.transports.http_requests import CREDENTIAL_PARAMETERS
 
 from .pages import load, path_of
 
-PAYMENTS, STATEMENTS = "accounts/a/payments", "accounts/a/statements"
+TOP_UPS, EXPORTS = "wallets/a/top-ups", "wallets/a/exports"
 
 
 @pytest.fixture
@@ -19,39 +19,39 @@ def harness():
     return Harness(load("http.md").app)
 
 
-async def test_concurrent_payments_and_their_retries_add_up_exactly(harness):
+async def test_concurrent_top_ups_and_their_retries_add_up_exactly(harness):
     keys = [f"key-{n}" for n in range(10)] * 2
-    sent = (harness.request("POST", PAYMENTS, b'{"amount": 12.1}', idempotency_key=key) for key in keys)
+    sent = (harness.request("POST", TOP_UPS, b'{"amount": 12.1}', idempotency_key=key) for key in keys)
     responses = await asyncio.gather(*sent)
     assert {each.status_code for each in responses} == {200}
     assert [each.json() for each in responses[:10]] == [each.json() for each in responses[10:]]
-    assert (await harness.get("accounts", "a", "balance"))["amount"] == "121.0"
+    assert (await harness.get("wallets", "a", "balance"))["amount"] == "121.0"
 
 
 @pytest.mark.parametrize(
     "amount", [b'"NaN"', b"NaN", b'"Infinity"', b"1e999", b"12.100000000000000001", b"-1", b"true"]
 )
 async def test_invalid_amount_returns_400(harness, amount):
-    assert (await harness.request("POST", PAYMENTS, b'{"amount": %b}' % amount, idempotency_key="k")).status_code == 400
+    assert (await harness.request("POST", TOP_UPS, b'{"amount": %b}' % amount, idempotency_key="k")).status_code == 400
 
 
 async def test_a_declared_caller_survives_key_rotation(harness):
     async def order(client, code):
         headers = {"X-Client-Id": client, "Accept-Language": "de"}
-        path = f"{STATEMENTS}?month=1&month=2&code={code}"
+        path = f"{EXPORTS}?month=1&month=2&code={code}"
         return (await harness.request("POST", path, idempotency_key="k", headers=headers)).status_code
 
     statuses = await asyncio.gather(order("a", "old"), order("a", "new"), order("b", "new"), order("", "new"))
     assert statuses == [202, 202, 202, 401]
-    assert (await harness.get("accounts", "a", "statements"))["orders"] == [
-        {"months": ["1", "2"], "language": "de"}
+    assert [(each["months"], each["language"]) for each in await harness.documents("wallets")] == [
+        (["1", "2"], "de")
     ] * 2
 
 
 async def test_a_key_that_is_reused_in_another_language_returns_422(harness):
     for language, status in [("de", 202), ("de", 202), ("fr", 422)]:
         headers = {"X-Client-Id": "a", "Accept-Language": language}
-        assert (await harness.request("POST", STATEMENTS, idempotency_key="k", headers=headers)).status_code == status
+        assert (await harness.request("POST", EXPORTS, idempotency_key="k", headers=headers)).status_code == status
 
 
 @pytest.mark.parametrize(
@@ -69,13 +69,13 @@ async def test_a_key_that_is_reused_in_another_language_returns_422(harness):
 )
 async def test_query_string_is_part_of_the_fingerprint(harness, first, second, status):
     for query, expected in ((first, 200), (second, status)):
-        response = await harness.request("POST", f"{PAYMENTS}?{query}", {"amount": 1}, idempotency_key="k")
+        response = await harness.request("POST", f"{TOP_UPS}?{query}", {"amount": 1}, idempotency_key="k")
         assert response.status_code == expected
-    assert (await harness.get("accounts", "a", "balance"))["amount"] == "1"
+    assert (await harness.get("wallets", "a", "balance"))["amount"] == "1"
 
 
 async def test_concurrent_puts_overwrite_nothing(harness):
-    responses = await asyncio.gather(*(harness.request("PUT", "profiles/p", {"name": name}) for name in "aab"))
+    responses = await asyncio.gather(*(harness.request("PUT", "reviews/r", {"stars": n}) for n in (5, 5, 1)))
     assert [each.status_code for each in responses] == [201, 200, 428]
 
 
@@ -83,5 +83,4 @@ def test_the_manual_lists_every_problem_and_credential():
     page = path_of("http.md").read_text()
     printed = re.findall(r"^\| (\d{3}) \| `([\w-]+)` \|", page, re.MULTILINE)
     assert sorted(printed) == sorted((str(each.status), each.type.rpartition(":")[2]) for each in Problem)
-    limits = path_of("reference/limits.md").read_text()
-    assert all(f"`{name}`" in re.sub("[-_]", "", limits) for name in CREDENTIAL_PARAMETERS)
+    assert all(f"`{name}`" in re.sub("[-_]", "", page) for name in CREDENTIAL_PARAMETERS)

@@ -4,9 +4,9 @@ from importlib import import_module
 
 import pytest
 
-from .pages import files_of, importable, source_of
+from .pages import app_of, files_of, importable
 
-REVISIONS = 'not current or current["revision"] < message["revision"]'
+REVISIONS = 'not current or current["revision"] < rating["revision"]'
 
 
 def documented(module, app):
@@ -16,25 +16,30 @@ def documented(module, app):
 
 
 async def test_the_documented_race_is_found_and_a_guard_removes_it():
-    app = source_of("testing.md")
+    app = app_of("testing.md")
     with pytest.raises(AssertionError, match="matches no serial order"):
-        await documented("test_races", app).test_concurrent_withdrawals()
-    guarded = app.replace("work.get(id)", "work.get(id, for_update=True)")
-    await documented("test_races", guarded).test_concurrent_withdrawals()
+        await documented("test_races", app).test_a_purchase_races_with_a_lower_limit()
+    guarded = app.replace("work.get(part)", "work.get(part, for_update=True)")
+    await documented("test_races", guarded).test_a_purchase_races_with_a_lower_limit()
 
 
 @pytest.mark.parametrize(
     ("correct", "wrong"),
-    [(REVISIONS, "True"), ('work.effect("mail", mailer.value.send, request=message)', "mailer.value.send()")],
+    [
+        (REVISIONS, "True"),
+        ('work.effect("rating-mail", rating_mailer.value.send, request=rating)', "rating_mailer.value.send()"),
+    ],
 )
 async def test_the_documented_invariant_finds_both_mistakes(correct, wrong):
-    tests = documented("test_limits", source_of("testing.md").replace(correct, wrong))
+    tests = documented("test_ratings", app_of("testing.md").replace(correct, wrong))
     with pytest.raises(AssertionError, match="The invariant does not hold"):
-        await tests.test_the_newest_limit_wins_and_each_change_is_mailed_once()
+        await tests.test_the_newest_rating_wins_and_each_is_mailed_once()
 
 
 async def test_a_lost_revision_passes_without_the_invariant():
-    tests = documented("test_limits", source_of("testing.md").replace(REVISIONS, "True"))
-    messages = [("limits", {"owner": "ada", "revision": number}) for number in (1, 2)]
-    result = await tests.verify(tests.app, messages, dependencies={tests.mailer: tests.AsyncMock()}, schedules=20)
+    tests = documented("test_ratings", app_of("testing.md").replace(REVISIONS, "True"))
+    messages = [("credit-ratings", {"customer_id": "c1", "revision": number}) for number in (1, 2)]
+    result = await tests.verify(
+        tests.app, messages, dependencies={tests.rating_mailer: tests.AsyncMock()}, schedules=20
+    )
     assert result.outcomes["Processed"] > 0

@@ -1,41 +1,42 @@
-"""Tests the handlers in docs/webhooks.md with duplicates and unwanted types in each sender's own format."""
+"""Tests the webhooks of docs/http.md and docs/examples with duplicates and unwanted types in each sender's format."""
 
 import asyncio
 import hmac
 import json
 from datetime import timedelta
+from importlib import import_module
+from itertools import product
 
 import pytest
 
 from shared.testing import Harness
 
-from .pages import load
-from .test_producers import COPIES, blob_event, totals
+from .pages import app_of, files_of, importable, load
 
-
-@pytest.fixture
-def harness():
-    secrets = dict.fromkeys(["StripeSecret", "GitHubSecret", "SlackSecret", "GraphClientState"], "secret")
-    return Harness(load("webhooks.md").app, settings=secrets)
+SECRETS = dict.fromkeys(["StripeSecret", "BankSecret", "GitHubSecret", "SlackSecret", "GraphClientState"], "secret")
 
 
 def event_grid(harness, n, copy, amount=5, other=None):
-    return harness.request("POST", "events/blobs", [blob_event(n, copy, amount) | (other or {})])
+    created, time = "Microsoft.Storage.BlobCreated", "2026-01-31T12:00:00Z"
+    event = {"id": f"e{n}", "subject": "/blobs/a", "data": {"url": f"photo-{n}", "contentLength": amount}}
+    own_schema = {"topic": "/storage", "eventType": created, "eventTime": time}
+    cloud_event = {"source": "/storage", "type": created, "specversion": "1.0", "time": time}
+    return harness.request("POST", "webhooks/photos", [event | (cloud_event if copy else own_schema) | (other or {})])
 
 
 def stripe(harness, n, copy, amount=5, secret=b"secret", other=None):
-    data = {"object": {"id": f"in_{n}", "customer": "a", "amount_paid": amount, "hosted_invoice_url": f"/{copy}"}}
+    data = {"object": {"id": f"in_{n}", "customer": "a", "amount_paid": amount * 100, "hosted_invoice_url": f"/{copy}"}}
     body = json.dumps(other or {"id": f"evt_{n}_{copy}", "type": "invoice.paid", "data": data}).encode()
     now = int(harness.now.timestamp())
     signature = hmac.digest(secret, b"%d.%b" % (now, body), "sha256").hex()
-    return harness.request("POST", "events/stripe", body, headers={"Stripe-Signature": f"t={now},v1={signature}"})
+    return harness.request("POST", "webhooks/stripe", body, headers={"Stripe-Signature": f"t={now},v1={signature}"})
 
 
 def github(harness, n, copy, amount=5, secret=b"secret", other=None, text=""):
     body = json.dumps(other or {"repository": {"full_name": "a"}, "commits": [{"message": text}] * amount}).encode()
     signature = "sha256=" + hmac.digest(secret, body, "sha256").hex()
     headers = {"X-GitHub-Delivery": f"d{n}", "X-GitHub-Event": "ping" if other else "push"}
-    return harness.request("POST", "events/github", body, headers=headers | {"X-Hub-Signature-256": signature})
+    return harness.request("POST", "webhooks/github", body, headers=headers | {"X-Hub-Signature-256": signature})
 
 
 def slack(harness, n, copy, amount=5, secret=b"secret", other=None):
@@ -44,21 +45,49 @@ def slack(harness, n, copy, amount=5, secret=b"secret", other=None):
     now = int(harness.now.timestamp())
     signature = "v0=" + hmac.digest(secret, b"v0:%d:%b" % (now, body), "sha256").hex()
     headers = {"X-Slack-Request-Timestamp": str(now), "X-Slack-Signature": signature}
-    return harness.request("POST", "events/slack", body, headers=headers)
+    return harness.request("POST", "webhooks/slack", body, headers=headers)
 
 
 def graph(harness, ids, state="secret", change="created"):
     common = {"subscriptionId": "s", "clientState": state, "changeType": change}
-    return harness.request("POST", "events/graph", {"value": [common | {"resourceData": {"id": id}} for id in ids]})
+    return harness.request("POST", "webhooks/graph", {"value": [common | {"resourceData": {"id": id}} for id in ids]})
 
 
-@pytest.mark.parametrize("send", [event_grid, stripe, github, slack])
-async def test_copies_count_once_and_a_reused_id_is_rejected(harness, send):
-    await asyncio.gather(*(send(harness, n, copy) for n, copy in COPIES))
+def bank(harness, n, copy, amount=5, secret=b"secret"):
+    body = json.dumps({"transferId": f"t{n}", "wallet": "a", "amount": amount}).encode()
+    headers = {"X-Signature": hmac.digest(secret, body, "sha256").hex()}
+    return harness.request("POST", "webhooks/bank", body, headers=headers)
+
+
+RECEIVERS = {
+    event_grid: ("http.md", "review-photos", "bytes"),
+    stripe: ("http.md", "wallets", "amount"),
+    bank: ("http.md", "wallets", "amount"),
+    github: ("examples/github.py", "repositories", "count"),
+    slack: ("examples/slack.py", "channels", "count"),
+    graph: ("examples/microsoft_graph.py", "mailboxes", "count"),
+}
+"""For each sender, the page with its handler, and the container and field in which that handler counts."""
+
+
+def harness_for(send, settings=SECRETS):
+    page, _, _ = RECEIVERS[send]
+    return Harness(load(page).app, settings=settings)
+
+
+async def total(harness, send):
+    _, container, field = RECEIVERS[send]
+    return sum(int(each[field]) for each in await harness.documents(container))
+
+
+@pytest.mark.parametrize("send", [event_grid, stripe, bank, github, slack])
+async def test_copies_count_once_and_a_reused_id_is_rejected(send):
+    harness = harness_for(send)
+    await asyncio.gather(*(send(harness, n, copy) for n, copy in product(range(3), range(2))))
     assert harness.rejected() == []
     await send(harness, 0, 0, amount=6)
     assert [each.reason for each in harness.rejected()] == ["FingerprintMismatch"]
-    assert await totals(harness) == [3 if send is slack else 15]
+    assert await total(harness, send) == (3 if send is slack else 15)
 
 
 @pytest.mark.parametrize(
@@ -73,59 +102,71 @@ async def test_copies_count_once_and_a_reused_id_is_rejected(harness, send):
         (slack, {"type": "url_verification", "challenge": "c"}),
     ],
 )
-async def test_other_types_are_acknowledged(harness, send, other):
+async def test_other_types_are_acknowledged(send, other):
+    harness = harness_for(send)
     assert (await send(harness, 0, 0, other=other)).status_code == (200 if send is slack else 204)
-    assert (await totals(harness), harness.rejected()) == ([], [])
+    assert (await total(harness, send), harness.rejected()) == (0, [])
 
 
-async def test_a_rejection_names_the_missing_partition_field(harness):
+async def test_a_rejection_names_the_missing_partition_field():
+    harness = harness_for(stripe)
     await stripe(harness, 0, 0, other={"type": "invoice.paid", "data": {"object": {"id": "in_1", "amount_paid": 1}}})
     assert ["'data.object.customer' is missing" in each.description for each in harness.rejected()] == [True]
 
 
-async def test_a_stripe_event_that_is_resent_on_day_30_is_a_duplicate(harness):
+async def test_a_stripe_event_that_is_resent_on_day_30_is_a_duplicate():
+    harness = harness_for(stripe)
     await stripe(harness, 0, 0)
     await harness.advance(timedelta(days=30))
     await stripe(harness, 0, 0)
-    assert await totals(harness) == [5]
+    assert await total(harness, stripe) == 5
 
 
-async def test_a_push_of_3_mb_is_processed(harness):
+async def test_a_push_of_3_mb_is_processed():
+    harness = harness_for(github)
     await github(harness, 0, 0, amount=3, text="x" * 2**20)
-    assert await totals(harness) == [3]
+    assert await total(harness, github) == 3
 
 
-async def test_graph_notifications_count_once_in_any_batch_and_need_the_client_state(harness):
-    assert (await harness.request("POST", "events/graph?validationToken=a%20b")).body == b"a b"
+async def test_graph_notifications_count_once_in_any_batch_and_need_the_client_state():
+    harness = harness_for(graph)
+    assert (await harness.request("POST", "webhooks/graph?validationToken=a%20b")).body == b"a b"
     sent = [graph(harness, "ab"), graph(harness, "ab"), graph(harness, "bc"), graph(harness, "d", change="deleted")]
     sent += [graph(harness, "e", state="other"), graph(harness, "e", state=None), graph(harness, "")]
     assert [(await each).status_code for each in sent] == [202] * 4 + [401] * 3
-    assert (await totals(harness), harness.rejected()) == ([3], [])
+    assert (await total(harness, graph), harness.rejected()) == (3, [])
 
 
-@pytest.mark.parametrize("send", [stripe, github])
-async def test_a_wrong_signature_does_not_use_up_the_id(harness, send):
+@pytest.mark.parametrize("send", [stripe, bank, github])
+async def test_a_wrong_signature_does_not_use_up_the_id(send):
+    harness = harness_for(send)
     assert (await send(harness, 0, 0, amount=6, secret=b"other")).status_code == 401
     assert (await send(harness, 0, 0)).status_code == 204
-    assert ([each["value"] for each in await harness.documents("totals")], harness.rejected()) == ([5], [])
+    assert (await total(harness, send), harness.rejected()) == (5, [])
 
 
-async def test_a_missing_secret_makes_the_sender_retry():
-    assert (await github(Harness(load("webhooks.md").app), 0, 0)).status_code == 503
+@pytest.mark.parametrize("send", [bank, github])
+async def test_a_missing_secret_makes_the_sender_retry(send):
+    assert (await send(harness_for(send, settings={}), 0, 0)).status_code == 503
 
 
-async def test_both_event_grid_validation_handshakes_succeed(harness):
-    response = await harness.request(
-        "OPTIONS", "events/blobs", headers={"WebHook-Request-Origin": "eventgrid.azure.net"}
-    )
+async def test_both_event_grid_validation_handshakes_succeed():
+    harness = harness_for(event_grid)
+    headers = {"WebHook-Request-Origin": "eventgrid.azure.net"}
+    response = await harness.request("OPTIONS", "webhooks/photos", headers=headers)
     assert response.headers["WebHook-Allowed-Origin"] == "eventgrid.azure.net"
     body, headers = [{"data": {"validationCode": "c"}}], {"aeg-event-type": "SubscriptionValidation"}
-    response = await harness.request("POST", "events/blobs", body, headers=headers)
+    response = await harness.request("POST", "webhooks/photos", body, headers=headers)
     assert (response.status_code, response.json()) == (200, {"validationResponse": "c"})
 
 
-async def test_a_custom_handshake_answers_only_the_challenge(harness):
-    response = await harness.request("POST", "events/weather", headers={"X-Challenge": "c"})
-    assert (response.status_code, response.body, await totals(harness)) == (200, b"c", [])
-    response = await harness.request("POST", "events/weather", {"station": "a"}, headers={"X-Id": "1"})
-    assert (response.status_code, await totals(harness), harness.rejected()) == (204, [1], [])
+async def test_a_custom_handshake_answers_the_challenge_and_reaches_no_handler():
+    harness = harness_for(bank)
+    response = await harness.request("POST", "webhooks/bank", headers={"X-Challenge": "c"})
+    assert (response.status_code, response.body, await total(harness, bank)) == (200, b"c", 0)
+
+
+async def test_the_documented_test_of_a_signed_webhook_passes():
+    with importable(files_of("http.md") | {"function_app": app_of("http.md")}):
+        tests = import_module("test_stripe")
+    await tests.test_a_paid_invoice_tops_up_the_wallet()

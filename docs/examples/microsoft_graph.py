@@ -1,0 +1,56 @@
+"""Counts the new mails that Microsoft Graph reports for each subscription.
+
+Graph begins with a challenge, which `handshake=` answers, and it expects each response within three seconds. It signs
+nothing. Each notification instead repeats the secret `clientState` of your subscription, so put that value in the app
+setting `GraphClientState`. The secret is part of the body, so it is also saved if a request is parked.
+
+One request holds several notifications, so the first handler publishes each to a queue. The second handler then counts
+each new mail once, whichever request it came in.
+"""
+
+import hashlib
+import hmac
+from typing import Any
+
+import azure.functions as func
+from idempotent_consumers.app import IdempotentApp, graph_handshake
+
+from idempotent_consumers import UnitOfWork
+
+app = IdempotentApp(database="graph", strict=True)
+mailboxes = app.container("mailboxes", partition_key="/subscription")
+new_mail = app.queue("new-mail")
+client_state = app.setting("GraphClientState")
+
+
+def has_client_state(request: func.HttpRequest) -> bool:
+    try:
+        states = [each["clientState"].encode() for each in request.get_json()["value"]]
+    except (ValueError, KeyError, TypeError, AttributeError):
+        return False
+    expected = client_state.value.encode()
+    return bool(states) and all(hmac.compare_digest(each, expected) for each in states)
+
+
+@app.on_webhook(
+    "webhooks/graph",
+    container=mailboxes,
+    partition=lambda _: "graph",
+    identity=lambda delivery: hashlib.sha256(delivery.body).hexdigest(),
+    publishes=[new_mail],
+    handshake=graph_handshake,
+    verify=has_client_state,
+    status=202,
+    auth_level=func.AuthLevel.ANONYMOUS,
+)
+async def split_notifications(notifications: dict[str, Any], work: UnitOfWork) -> None:
+    for each in notifications["value"]:
+        if each.get("changeType") == "created":
+            mail = {"subscription": each["subscriptionId"], "id": each["resourceData"]["id"]}
+            work.publish(new_mail.message(mail))
+
+
+@app.on_queue("new-mail", container=mailboxes, partition="subscription", identity=("subscription", "id"))
+async def count_mail(_mail: dict[str, Any], work: UnitOfWork) -> None:
+    mails = await work.get("mails") or {"id": "mails", "count": 0}
+    work.upsert(mails | {"count": mails["count"] + 1})
