@@ -1,4 +1,4 @@
-"""Tests the handlers in docs/producers.md with concurrent messages and duplicates in each producer's own format."""
+"""Tests the handlers in docs/producers.md and its example files, with copies in each producer's own format."""
 
 import asyncio
 import json
@@ -16,12 +16,11 @@ COPIES = list(product(range(3), range(2)))
 """The (message number, copy number) pairs for sending three messages twice each."""
 
 
-INVOICES = [{"invoiceId": f"i{n}", "customerId": "ab"[n % 2], "cents": 5, "note": "\u2028"} for n in range(3)]
+INVOICES = [{"invoiceId": f"i{n}", "supplierId": "ab"[n % 2], "cents": 5, "note": "\u2028"} for n in range(3)]
 
 
-@pytest.fixture
-def harness():
-    return Harness(load("producers.md").app)
+def harness_for(example, **options):
+    return Harness(load(f"examples/{example}.py").app, **options)
 
 
 def masstransit(harness, n, copy, amount=5):
@@ -56,7 +55,11 @@ def iot_hub(harness, n, copy, amount=5, row="a"):
 
 
 def blob_event(n, copy, amount=5, type="Microsoft.Storage.BlobCreated"):
-    event = {"id": f"e{n}", "subject": "/blobs/a", "data": {"url": "a", "contentLength": amount}}
+    event = {
+        "id": f"e{n}",
+        "subject": f"/blobServices/default/containers/invoices/blobs/a/{n}.pdf",
+        "data": {"url": "a", "contentLength": amount},
+    }
     own_schema = {"topic": "/storage", "eventType": type, "eventTime": "2026-01-31T12:00:00Z"}
     cloud_event = {"source": "/storage", "type": type, "specversion": "1.0", "time": "2026-01-31T12:00:00Z"}
     return event | (cloud_event if copy else own_schema)
@@ -64,29 +67,49 @@ def blob_event(n, copy, amount=5, type="Microsoft.Storage.BlobCreated"):
 
 def event_grid(harness, n, copy, amount=5):
     deleted = blob_event(9, copy, type="Microsoft.Storage.BlobDeleted") | {"data": {}}
-    return harness.send("blobs", [blob_event(n, copy, amount), deleted], message_id=None)
+    return harness.send("invoice-uploads", [blob_event(n, copy, amount), deleted])
 
 
-async def totals(harness):
-    return [each["value"] for each in await harness.documents("totals") if "value" in each]
+async def values(harness, container, field):
+    return [each[field] for each in await harness.documents(container) if field in each]
 
 
-@pytest.mark.parametrize("send", [masstransit, nservicebus, postgres, mysql, iot_hub, event_grid])
-async def test_copies_count_once_and_a_reused_id_is_rejected(harness, send):
+@pytest.mark.parametrize(
+    ("page", "send", "container", "field", "expected"),
+    [
+        ("examples/masstransit_nservicebus.py", masstransit, "customers", "cents", [15]),
+        ("examples/masstransit_nservicebus.py", nservicebus, "customers", "cents", [15]),
+        ("examples/debezium.py", postgres, "rows", "count", [3]),
+        ("examples/debezium.py", mysql, "rows", "count", [3]),
+        ("examples/iot_hub.py", iot_hub, "meters", "pulses", [15]),
+        ("producers.md", event_grid, "suppliers", "bytes", [5, 5, 5]),
+    ],
+)
+async def test_copies_count_once_and_a_reused_id_is_rejected(page, send, container, field, expected):
+    harness = Harness(load(page).app)
     await asyncio.gather(*(send(harness, n, copy) for n, copy in COPIES))
     assert harness.rejected() == []
     await send(harness, 0, 0, amount=6)
     assert [each.reason for each in harness.rejected()] == ["FingerprintMismatch"]
-    assert await totals(harness) == [3 if send in (postgres, mysql) else 15]
+    assert await values(harness, container, field) == expected
 
 
-@pytest.mark.parametrize("send", [postgres, mysql, iot_hub])
-async def test_different_rows_or_devices_can_use_the_same_sequence_number(harness, send):
+@pytest.mark.parametrize(
+    ("example", "send", "container", "key"),
+    [
+        ("debezium", postgres, "rows", "rowId"),
+        ("debezium", mysql, "rows", "rowId"),
+        ("iot_hub", iot_hub, "meters", "deviceId"),
+    ],
+)
+async def test_different_rows_or_devices_can_use_the_same_sequence_number(example, send, container, key):
+    harness = harness_for(example)
     await asyncio.gather(send(harness, 0, 0), send(harness, 0, 0, row="b"))
-    assert {each["owner"] for each in await harness.documents("totals")} == {"a", "b"}
+    assert set(await values(harness, container, key)) == {"a", "b"}
 
 
-async def test_debezium_snapshots_and_events_without_a_row_are_not_rejected(harness):
+async def test_debezium_snapshots_and_events_without_a_row_are_not_rejected():
+    harness = harness_for("debezium")
     for time, source in enumerate([{"lsn": 7}, {"lsn": None}, {"lsn": None}, {"file": "log.1", "pos": 4, "row": 0}]):
         row = {"op": "r", "after": {"id": 1, "stock": time}, "source": source, "ts_ms": time}
         assert type(await harness.send("debezium", row, message_id=None)).__name__ == "Processed"
@@ -95,32 +118,41 @@ async def test_debezium_snapshots_and_events_without_a_row_are_not_rejected(harn
     assert harness.rejected() == []
 
 
-async def test_iot_hub_notifications_and_telemetry_without_ids_are_not_rejected(harness):
+async def test_iot_hub_notifications_and_telemetry_without_ids_are_not_rejected():
+    harness = harness_for("iot_hub")
     for source, body in [("twinChangeEvents", {"version": 2}), *[("Telemetry", {"pulses": 1})] * 2]:
         system = {"iothub-connection-device-id": "a", "iothub-message-source": source}
-        await harness.send("telemetry", body, message_id=None, system_properties=system)
-    assert (await totals(harness), harness.rejected()) == ([2], [])
+        await harness.send("telemetry", body, message_id="", system_properties=system)
+    assert (await values(harness, "meters", "pulses"), harness.rejected()) == ([2], [])
 
 
-async def test_each_record_of_an_array_or_of_json_lines_counts_once(harness):
+async def test_each_record_of_an_array_or_of_json_lines_counts_once():
+    harness = harness_for("several_records")
     lines = "".join(json.dumps(each, ensure_ascii=False) + "\r\n" for each in INVOICES[1:])
     for body in (INVOICES[:2], b"\xef\xbb\xbf" + lines.encode(), [{"cents": 1}, INVOICES[0]], b"{"):
-        await harness.send("exports", body, message_id=None)
-    assert sorted(await totals(harness)) == [5, 10]
+        await harness.send("exports", body, message_id="")
+    assert sorted(await values(harness, "suppliers", "cents")) == [5, 10]
     assert [each.reason for each in harness.rejected()] == ["NoStableKey", "Malformed"]
 
 
 @pytest.mark.parametrize(("count", "reasons"), [(99, []), (100, ["TooLarge"])])
 async def test_one_body_can_publish_99_records(count, reasons):
-    harness = Harness(load("producers.md").app, route=False)
+    harness = harness_for("several_records", route=False)
     await harness.send("exports", [INVOICES[0] | {"invoiceId": n} for n in range(count)], message_id=None)
     assert [each.reason for each in harness.rejected()] == reasons
 
 
 async def test_each_log_record_is_forwarded_once(caplog):
     caplog.set_level(logging.INFO)
-    page = load("producers.md")
+    page = load("examples/several_records.py")
     harness = Harness(page.app)
     for body in ({"records": [{"n": n} for n in range(120)]}, {"records": [{"n": 0}, {"n": -1}]}, []):
         await harness.call(page.read_logs, func.EventHubEvent(body=json.dumps(body).encode()))
     assert (caplog.text.count("Forwarded a record"), caplog.text.count("has no records")) == (121, 1)
+
+
+def test_the_plain_trigger_names_its_hub_and_its_connection():
+    functions = load("examples/several_records.py").app.get_functions()
+    triggers = {each.get_function_name(): each.get_trigger().get_dict_repr() for each in functions}
+    trigger = triggers["read_logs"]
+    assert (trigger["eventHubName"], trigger["connection"]) == ("insights-logs", "EventHubConnection")

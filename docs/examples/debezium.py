@@ -1,0 +1,61 @@
+"""Consumes the changes of a PostgreSQL or MySQL table that Debezium streams to an event hub.
+
+Send one table to each event hub. Set `tombstones.on.delete=false`, and the JSON converter's `schemas.enable=false`.
+
+A change has no id, so the identity is its position in the database's log. Several rows can share a position, so the
+identity includes the row. This table's primary key is the column `id`.
+
+The rows of a snapshot have no usable position, so a snapshot that restarts delivers them again under new ids. For
+those, the handler only overwrites the row, which is safe to repeat.
+"""
+
+from typing import Any
+
+from idempotent_consumers.app import IdempotentApp
+from pydantic import BaseModel
+
+from idempotent_consumers import BodyField, Include, UnitOfWork
+
+SNAPSHOT = "r"
+
+app = IdempotentApp(database="shop", strict=True)
+rows = app.container("rows", partition_key="/rowId")
+
+
+class Change(BaseModel):
+    op: str
+    before: dict[str, Any] | None = None
+    after: dict[str, Any] | None = None
+    source: dict[str, Any]
+    ts_ms: int
+
+    @property
+    def row(self) -> str:
+        columns = self.after or self.before or {}
+        return str(columns.get("id", ""))
+
+    @property
+    def position(self) -> str | None:
+        if self.op == SNAPSHOT:
+            return str(self.ts_ms)
+        names = ["lsn"] if "lsn" in self.source else ["file", "pos", "row"]  # PostgreSQL or MySQL
+        parts = [self.source.get(name) for name in names]
+        return None if None in parts else "/".join(map(str, parts))
+
+
+@app.on_event_hub(
+    "debezium",
+    subject_from=BodyField("op"),
+    subject=["c", "u", "d", SNAPSHOT],
+    ignore=["t", "m"],  # Truncations and logical decoding messages have no row.
+    container=rows,
+    partition="row",
+    identity=("position", "row", "op"),
+    fingerprint=Include("before", "after"),  # `ts_ms` changes after a restart of the connector.
+    timeout=20,
+)
+async def apply_change(change: Change, work: UnitOfWork) -> None:
+    work.upsert({"id": "row", "columns": change.after})
+    if change.op != SNAPSHOT:
+        changes = await work.get("changes") or {"id": "changes", "count": 0}
+        work.upsert(changes | {"count": changes["count"] + 1})

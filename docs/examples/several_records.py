@@ -1,0 +1,76 @@
+"""Consumes events whose body holds several records, as those of Stream Analytics and Azure Monitor do.
+
+A handler commits to one logical partition, but the records of one body can belong to several. There are two ways out:
+
+* `split_export` publishes each record to a queue whose consumer knows the record's id. A record that arrives again in
+  another body is a duplicate, and an invalid record does not affect the others. A body with more than 99 records is
+  rejected as `TooLarge`. `json.loads` reads decimals as floats.
+* `read_logs` takes larger bodies, and calls a `once` function for each record. That skips a record which it has
+  finished, but repeats its work if the worker crashes in the middle.
+"""
+
+import hashlib
+import json
+import logging
+from typing import Any
+
+import azure.functions as func
+from idempotent_consumers.app import IdempotentApp
+
+from idempotent_consumers import Delivery, UnitOfWork
+
+logger = logging.getLogger(__name__)
+
+app = IdempotentApp(database="shop", strict=True)
+suppliers = app.container("suppliers", partition_key="/supplierId")
+invoices = app.queue("invoices")
+
+
+def records_in(delivery: Delivery) -> list[Any]:
+    """Read a JSON array or JSON Lines. A `JSONDecodeError` or `UnicodeDecodeError` rejects the event as `Malformed`."""
+    text = delivery.body.decode("utf-8-sig").strip()
+    if text.startswith("["):
+        return list(json.loads(text))
+    return [json.loads(line) for line in text.split("\n") if line.strip()]
+
+
+@app.on_event_hub(
+    "exports",
+    container=suppliers,
+    partition=lambda _: "exports",
+    parse=records_in,
+    keyless=True,
+    publishes=[invoices],
+    timeout=20,
+)
+async def split_export(records: list[Any], work: UnitOfWork) -> None:
+    for record in records:
+        work.publish(invoices.message(record))
+
+
+@app.on_queue(invoices, container=suppliers, partition="supplierId", identity="invoiceId")
+async def add_invoice(invoice: dict[str, Any], work: UnitOfWork) -> None:
+    owed = await work.get("owed") or {"id": "owed", "cents": 0}
+    work.upsert(owed | {"cents": owed["cents"] + invoice["cents"]})
+
+
+def digest(record: dict[str, Any]) -> str:
+    """Log records have no id, so equal records count as one."""
+    text = json.dumps(record, sort_keys=True)
+    return hashlib.sha256(text.encode()).hexdigest()
+
+
+@app.once("forward-record", identity=digest)
+def forward(record: dict[str, Any]) -> None:
+    logger.info("Forwarded a record of the category %s", record.get("category"))
+
+
+@app.event_hub_message_trigger("event", event_hub_name="insights-logs", connection="EventHubConnection")
+def read_logs(event: func.EventHubEvent) -> None:
+    try:
+        records = json.loads(event.get_body())["records"]
+    except (ValueError, KeyError, TypeError):
+        logger.warning("Skipped event %s, which has no records", event.sequence_number)
+        return
+    for record in records:
+        forward(record)
