@@ -1,45 +1,77 @@
 import asyncio
 from unittest.mock import MagicMock
 
-from idempotent_consumers.testing import Harness
+import pytest
+
+from shared.app import IdempotentApp
+from shared.idempotency import Duplicate, Ignore, Rejected, UnitOfWork
+from shared.testing import Harness
 
 from .pages import load
 
 
-async def test_concurrent_deposits_and_their_copies_count_once():
+async def test_concurrent_loads_and_their_copies_count_once():
     harness = Harness(load("consumers.md").app)
-    amounts = [("m1", 0.1), ("m2", 0.2), ("m1", 0.1), ("m3", -1)]
+    amounts = [("m1", 0.1), ("m2", 0.2), ("m1", 0.1), ("m3", "all")]
     await asyncio.gather(
-        *(harness.send("deposits", {"account_id": "a", "amount": amount}, message_id=id) for id, amount in amounts)
+        *(harness.send("card-loads", {"card_id": "a", "amount": amount}, message_id=id) for id, amount in amounts)
     )
-    assert (await harness.get("accounts", "a", "balance"))["amount"] == "0.3"
+    assert (await harness.get("gift-cards", "a", "credit"))["amount"] == "0.3"
     assert [each.message_id for each in harness.rejected()] == ["m3"]
 
-    await asyncio.gather(
-        *(harness.send("account-events", {"account_id": "a", "amount": 7}, message_id="e1") for _ in range(2))
-    )
-    statement = await harness.get("accounts", "a", "statement")
-    assert sorted(statement["lines"]) == ["Deposit of 0.1", "Deposit of 0.2", "Deposit of 7"]
 
-
-async def test_each_type_of_account_change_reaches_its_handler():
+async def test_each_type_of_card_change_reaches_its_handler():
     harness = Harness(load("consumers.md").app)
-    for subject, frozen in {"Opened": False, "Frozen": True, "audit.read": True, "Unfrozen": False}.items():
-        await harness.send("changes", {"account_id": "a"}, subject=subject)
-        assert (await harness.get("accounts", "a", "status"))["frozen"] is frozen
+    for subject, frozen in {"Issued": False, "Frozen": True, "audit.read": True, "Unfrozen": False}.items():
+        await harness.send("card-changes", {"card_id": "a"}, subject=subject)
+        assert (await harness.get("gift-cards", "a", "status"))["frozen"] is frozen
     assert harness.rejected() == []
 
 
 async def test_a_fee_and_its_copy_count_once():
     harness = Harness(load("consumers.md").app)
-    await asyncio.gather(*(harness.send("fees", {"account_id": "a", "amount": 2}, message_id="f") for _ in range(2)))
-    assert (await harness.get("accounts", "a", "balance"))["amount"] == "-2"
+    await asyncio.gather(*(harness.send("card-fees", {"card_id": "a", "amount": 2}, message_id="f") for _ in range(2)))
+    assert (await harness.get("gift-cards", "a", "credit"))["amount"] == "-2"
 
 
 async def test_a_timeout_of_the_shared_client_is_transient():
     page, client = load("consumers.md"), MagicMock()
     client.get.return_value.__aenter__.return_value.text.side_effect = [TimeoutError(), "0.5"]
     harness = Harness(page.app, dependencies={page.rates: client})
-    await harness.send("dollars", {"account_id": "a", "amount": 10})
+    await harness.send("dollar-loads", {"card_id": "a", "amount": 10})
     assert client.get.call_count == 2
-    assert (await harness.get("accounts", "a", "balance"))["amount"] == "5.0"
+    assert (await harness.get("gift-cards", "a", "credit"))["amount"] == "5.0"
+
+
+async def test_the_blueprint_writes_to_the_apps_container():
+    harness = Harness(load("consumers.md").app)
+    await harness.send("card-holders", {"card_id": "a", "name": "c1"})
+    assert (await harness.get("gift-cards", "a", "holder"))["name"] == "c1"
+
+
+OLD_PROFILE = {"customer_id": "c1", "mail": "c1@example.com", "fax": "555-0100"}
+NEW_PROFILE = {"customer_id": "c1", "email": "c1@example.com", "language": "de"}
+
+
+@pytest.mark.parametrize(("body", "language"), [(OLD_PROFILE, "en"), (NEW_PROFILE, "de")])
+async def test_a_profile_is_read_in_both_formats(body, language):
+    harness = Harness(load("consumers.md").app)
+    await harness.send("profiles", body)
+    profile = await harness.get("customers", "c1", "profile")
+    assert (profile["email"], profile["language"]) == ("c1@example.com", language)
+
+
+@pytest.mark.parametrize(
+    ("options", "outcome"), [({}, Rejected), ({"fingerprint": Ignore("mail", "email", "fax", "language")}, Duplicate)]
+)
+async def test_a_resend_in_the_new_format_is_a_duplicate_only_if_the_changed_fields_are_ignored(options, outcome):
+    page, app = load("consumers.md"), IdempotentApp(database="shop", strict=True)
+    customers = app.container("customers", partition_key="/customerId")
+
+    @app.on_queue("profiles", container=customers, partition="customer_id", **options)
+    async def save_profile(profile: page.Profile, work: UnitOfWork) -> None:
+        await page.save_profile(profile, work)
+
+    harness = Harness(app)
+    await harness.send("profiles", OLD_PROFILE, message_id="u1")
+    assert isinstance(await harness.send("profiles", NEW_PROFILE, message_id="u1"), outcome)

@@ -13,7 +13,7 @@ from .pages import load
 @pytest.mark.parametrize(
     ("name", "ids"),
     [
-        ("hourly", ["reading-2026-03-03-12", "reading-2026-03-06-12"]),
+        ("hourly", ["report-2026-03-03-12", "report-2026-03-06-12"]),
         ("daily", ["last", *(f"report-2026-03-0{day}T00:00:00+00:00" for day in "123456")]),
     ],
 )
