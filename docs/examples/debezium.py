@@ -11,10 +11,9 @@ those, the handler only overwrites the row, which is safe to repeat.
 
 from typing import Any
 
+from idempotent_consumers import BodyField, Include, UnitOfWork
 from idempotent_consumers.app import IdempotentApp
 from pydantic import BaseModel
-
-from idempotent_consumers import BodyField, Include, UnitOfWork
 
 SNAPSHOT = "r"
 

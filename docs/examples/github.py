@@ -9,9 +9,8 @@ GitHub does not retry by itself, so redeliver the failed events after an outage.
 from typing import Any
 
 import azure.functions as func
-from idempotent_consumers.app import GitHubSignature, IdempotentApp
-
 from idempotent_consumers import Header, UnitOfWork
+from idempotent_consumers.app import GitHubSignature, IdempotentApp
 
 app = IdempotentApp(database="github", strict=True)
 repositories = app.container("repositories", partition_key="/repository")

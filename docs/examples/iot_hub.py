@@ -9,9 +9,8 @@ twice, but not one that the device sent twice.
 
 from typing import Any
 
-from idempotent_consumers.app import IdempotentApp
-
 from idempotent_consumers import SystemProperty, UnitOfWork
+from idempotent_consumers.app import IdempotentApp
 
 app = IdempotentApp(database="shop", strict=True)
 meters = app.container("meters", partition_key="/deviceId")

@@ -7,9 +7,8 @@ new Service Bus message id.
 
 from typing import Any
 
-from idempotent_consumers.app import IdempotentApp
-
 from idempotent_consumers import ApplicationProperty, BodyField, Include, UnitOfWork
+from idempotent_consumers.app import IdempotentApp
 
 app = IdempotentApp(database="shop", strict=True)
 customers = app.container("customers", partition_key="/customerId")

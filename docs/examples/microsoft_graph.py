@@ -13,9 +13,8 @@ import hmac
 from typing import Any
 
 import azure.functions as func
-from idempotent_consumers.app import IdempotentApp, graph_handshake
-
 from idempotent_consumers import UnitOfWork
+from idempotent_consumers.app import IdempotentApp, graph_handshake
 
 app = IdempotentApp(database="graph", strict=True)
 mailboxes = app.container("mailboxes", partition_key="/subscription")

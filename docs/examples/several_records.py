@@ -15,9 +15,8 @@ import logging
 from typing import Any
 
 import azure.functions as func
-from idempotent_consumers.app import IdempotentApp
-
 from idempotent_consumers import Delivery, UnitOfWork
+from idempotent_consumers.app import IdempotentApp
 
 logger = logging.getLogger(__name__)
 

@@ -10,9 +10,8 @@ import json
 from typing import Any
 
 import azure.functions as func
-from idempotent_consumers.app import IdempotentApp, SlackSignature
-
 from idempotent_consumers import BodyField, Delivery, Include, UnitOfWork
+from idempotent_consumers.app import IdempotentApp, SlackSignature
 
 app = IdempotentApp(database="slack", strict=True)
 channels = app.container("channels", partition_key="/channel")
