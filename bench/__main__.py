@@ -1,34 +1,57 @@
 """Run all benchmarks with small workloads: `make bench`, or `python -m bench`.
 
-Each benchmark runs in its own process and prints its tables. See `README.md`.
+Each benchmark runs in its own process, and prints its tables as `README.md` shows them.
 """
 
 import argparse
 import os
+import re
 import subprocess
 import sys
 import time
+from pathlib import Path
 
 MEASUREMENTS = {
-    "messages": "--messages 100 --rounds 15 --at-once 1 16 --new-only --profile",
-    "peers": "--messages 60 --rounds 15",
-    "deployed": "--messages 100 --batches 20 --rounds 5",
-    "traffic": "--messages 1000 --rounds 2",
-    "relay_latency": "--messages 40",
-    "event_batches": "--events 100 --batches 100 --rounds 3",
-    "fingerprint": "--rounds 3",
-    "memory": "--messages 100000",
-    "growth": "--markers 1000 10000 --messages 50 --rounds 3",
-    "relay": "--messages 200 --rounds 2",
-    "start": "--rounds 2",
+    "peers": "--messages 60 --rounds 9",
+    "messages": "--messages 60 --rounds 15",
+    "deployed": "--messages 100 --batches 10 --rounds 3",
+    "traffic": "--messages 400 --rounds 2",
+    "relay_latency": "--messages 20",
+    "memory": "--messages 50000",
+    "growth": "--markers 1000 100000 --messages 50 --rounds 5",
+    "start": "",
 }
-"""Each benchmark module, with arguments that let it finish within a few minutes."""
+"""Each benchmark module, with arguments that let them all finish in about ten minutes."""
+PAGE = Path(__file__).with_name("README.md")
+_TABLE = re.compile(r"^(?P<header>\|.*\n)(\|.*\n)+", re.MULTILINE)
+
+
+def with_tables(page: str, output: str) -> str:
+    """Replace each table of the page with the one in `output` that has the same header row.
+
+    Raises `LookupError` if the page has no place for a table.
+    """
+    printed = {table["header"]: table[0] for table in _TABLE.finditer(output)}
+    missing = printed.keys() - {table["header"] for table in _TABLE.finditer(page)}
+    if missing:
+        raise LookupError(f"{PAGE.name} has no table with the header {min(missing).strip()}")
+    return _TABLE.sub(lambda table: printed.get(table["header"], table[0]), page)
+
+
+def run(name: str, arguments: str, *, keep: bool) -> None:
+    """Run one benchmark. Its progress goes to the standard error, and its tables follow when it has ended."""
+    command = [sys.executable, "-m", f"bench.{name}", *arguments.split()]
+    ran = subprocess.run(command, check=False, stdout=subprocess.PIPE, text=True)  # noqa: S603 - this package's modules
+    print(ran.stdout, flush=True)
+    ran.check_returncode()
+    if keep:
+        PAGE.write_text(with_tables(PAGE.read_text(), ran.stdout))
 
 
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("names", nargs="*", choices=list(MEASUREMENTS), help="default: all")
-    parser.add_argument("--keep", action="store_true", help="write the peer comparison to the READMEs and pictures")
+    parser.add_argument("--keep", action="store_true", help="rewrite cost.json, the README's tables and the pictures")
     args = parser.parse_args()
     names = args.names or list(MEASUREMENTS)
     failed = []
@@ -39,10 +62,12 @@ def main() -> int:
             flush=True,
         )
         started = time.monotonic()
-        command = [sys.executable, "-m", f"bench.{name}", *size.split()]
-        if subprocess.run(command, check=False).returncode:  # noqa: S603 - runs this package's own modules
+        try:
+            run(name, size, keep=args.keep)
+        except (subprocess.CalledProcessError, LookupError) as error:
+            print(error, file=sys.stderr)
             failed.append(name)
-        print(f"\n{name} took {time.monotonic() - started:.0f} s", flush=True)
+        print(f"{name} took {time.monotonic() - started:.0f} s", flush=True)
     if failed:
         print(f"\nFailed: {', '.join(failed)}. What they printed is above.", file=sys.stderr)
     return bool(failed)

@@ -1,8 +1,7 @@
-"""Stores the results of `peers.py` in `cost.json` and writes them into the tables of bench/README.md."""
+"""Stores the results of `peers.py` in `cost.json` and formats them as the tables of bench/README.md."""
 
 import json
-import re
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import asdict, dataclass
 from pathlib import Path
 
@@ -29,14 +28,14 @@ type Costs = Mapping[str, Mapping[Phase, Cost]]
 
 
 def of(variants: Sequence[Variant], results: Results) -> Costs:
-    """Compute each implementation's cost per message when messages are processed one at a time.
+    """Compute each implementation's cost per message.
 
     The implementations that only send a bare SDK request are the baselines for CPU time, and are not in the result.
     """
     baselines = {variant.name: variant.baseline or variants[0].name for variant in variants}
 
     def cost(name: str, phase: Phase) -> Cost:
-        samples = results[1, phase]
+        samples = results[phase]
         each, count = samples[name], len(samples[name].seconds)
         ratio = each.cpu_ratio(samples[baselines[name]])
         return Cost(round(each.requests / count, 2), round(each.charge / count, 1), round(ratio, 2))
@@ -45,13 +44,9 @@ def of(variants: Sequence[Variant], results: Results) -> Costs:
 
 
 def write(costs: Costs) -> None:
-    """Save the costs to `cost.json` and replace the README tables, which are found by their header row."""
+    """Save the costs to `cost.json`."""
     plain = {name: {phase: asdict(cost) for phase, cost in phases.items()} for name, phases in costs.items()}
     NUMBERS.write_text(json.dumps(plain, indent=2) + "\n")
-    for file, table in tables(costs):
-        header = table.partition("\n")[0]
-        text = file.read_text()
-        file.write_text(re.sub(rf"^{re.escape(header)}\n(\|.*\n)+", table, text, flags=re.MULTILINE))
 
 
 def read() -> Costs:
@@ -60,10 +55,8 @@ def read() -> Costs:
     return {name: {Phase(phase): Cost(**cost) for phase, cost in phases.items()} for name, phases in kept.items()}
 
 
-def tables(costs: Costs) -> Iterator[tuple[Path, str]]:
-    """Yield each README's path together with the Markdown table that belongs in it."""
-    yield ROOT / "bench/README.md", _table(costs, (Phase.NEW, Phase.REDELIVERED))
-    yield ROOT / "bench/README.md", _table(costs, (Phase.HOT, Phase.COLD))
+def tables(costs: Costs) -> list[str]:
+    return [_table(costs, (Phase.NEW, Phase.REDELIVERED)), _table(costs, (Phase.HOT, Phase.COLD))]
 
 
 def _table(costs: Costs, phases: Sequence[Phase]) -> str:

@@ -34,14 +34,17 @@ STAGES = {
     "worker": "an empty function",
     "handler": "+ library and handler, in memory",
     "database": "+ Cosmos DB SDK",
-    "telemetry": "+ telemetry, deployed defaults",
+    "telemetry": "+ telemetry, default settings",
     "logs": "+ success logs",
 }
 ARTICLES = MOVEMENTS_PER_ARTICLE = 10
 """Each batch of 100 events contains ten stock movements for each of ten articles (SKUs)."""
+SENT_AT_ONCE = 200
 EXPORT_WAIT_SECONDS = 1.0
 """How long to wait after the last message for its telemetry to be exported."""
 POLL_SECONDS = 0.5
+MEMORY_GROWTH = 10
+"""The second measurement of memory comes after this many times the messages of the first."""
 TIMEOUT_SECONDS = 120.0
 AS_DEPLOYED = {
     "OTEL_TRACES_SAMPLER": "microsoft.rate_limited",
@@ -62,6 +65,8 @@ FULL_BATCHES = {
 
 type Send = Callable[[str, int], Awaitable[None]]
 """Sends the given number of messages to the named queue or event hub."""
+type Costs = Mapping[str, Sequence[float]]
+"""The CPU seconds per message in each round, by stage."""
 
 
 def topology() -> dict[str, Any]:
@@ -104,7 +109,8 @@ class Producer:
 
     async def orders(self, queue: str, count: int) -> None:
         async with self._queues.get_queue_sender(queue) as sender:
-            await sender.send_messages([order(id) for id in itertools.islice(self._ids, count)])
+            for ids in itertools.batched(itertools.islice(self._ids, count), SENT_AT_ONCE, strict=False):
+                await sender.send_messages([order(id) for id in ids])
 
     async def movements(self, hub: str, count: int) -> None:
         """Send `count` stock movements in batches of `MOVEMENTS_PER_ARTICLE`, each batch for the next SKU in turn."""
@@ -124,8 +130,8 @@ class Instance:
         self._url = f"{url}/api/spent"
         self._session = session
 
-    async def cost(self, send: Send, entity: str, count: int) -> tuple[float, float]:
-        """Send `count` messages. Return the CPU seconds per message and the mean number of messages per invocation."""
+    async def cost(self, send: Send, entity: str, count: int) -> float:
+        """Send `count` messages. Return the CPU seconds per message."""
         before = await self._spent()
         await send(entity, count)
         async with asyncio.timeout(TIMEOUT_SECONDS):
@@ -133,8 +139,7 @@ class Instance:
                 await asyncio.sleep(POLL_SECONDS)
         await asyncio.sleep(EXPORT_WAIT_SECONDS)
         after = await self._spent()
-        calls = after["calls"][entity] - before["calls"].get(entity, 0)
-        return (after["seconds"] - before["seconds"]) / count, count / calls
+        return float(after["seconds"] - before["seconds"]) / count
 
     async def memory(self) -> float:
         """The worker's peak resident memory in MiB."""
@@ -146,23 +151,22 @@ class Instance:
 
 
 async def measure_memory(instance: Instance, producer: Producer, orders: int, events: int) -> None:
-    """Send the given numbers of orders and events ten times, and print the worker's peak memory after each time.
+    """Print the worker's peak memory after these numbers of orders and events, and after ten times as many.
 
     Call this before `measure`, which fills an in-memory store in the worker and would inflate the figures.
     """
-    print("| orders | events | peak worker memory, MiB |\n|---|---|---|")
-    for load in range(1, 11):
-        await instance.cost(producer.orders, "orders-memory", orders)
-        await instance.cost(producer.movements, "movements-memory", events)
-        print(f"| {load * orders:,} | {load * events:,} | {await instance.memory():.1f} |", flush=True)
+    print("| messages so far | peak worker memory, MiB |\n|---|---|")
+    sent = 0
+    for loads in (1, MEMORY_GROWTH - 1):
+        await instance.cost(producer.orders, "orders-memory", loads * orders)
+        await instance.cost(producer.movements, "movements-memory", loads * events)
+        sent += loads * (orders + events)
+        print(f"| {sent:,} | {await instance.memory():.1f} |", flush=True)
 
 
-async def measure(instance: Instance, send: Send, kind: str, count: int, rounds: int) -> None:
-    """Print a table of the CPU time per message for each entry in `STAGES`.
-
-    The stages are measured `rounds` times, alternately in forward and reverse order.
-    """
-    samples: dict[str, list[tuple[float, float]]] = {stage: [] for stage in STAGES}
+async def measure(instance: Instance, send: Send, kind: str, count: int, rounds: int) -> Costs:
+    """Measure the stages `rounds` times, alternately in forward and reverse order."""
+    samples: dict[str, list[float]] = {stage: [] for stage in STAGES}
     for number in range(rounds + 1):
         for stage in list(STAGES)[:: -1 if number % 2 else 1]:
             cost = await instance.cost(send, f"{kind}-{stage}", count)
@@ -170,25 +174,22 @@ async def measure(instance: Instance, send: Send, kind: str, count: int, rounds:
                 samples[stage].append(cost)
             print(".", end="", flush=True, file=sys.stderr)
     print(file=sys.stderr)
-    print_table(kind, samples)
+    return samples
 
 
-def print_table(kind: str, samples: Mapping[str, Sequence[tuple[float, float]]]) -> None:
-    together = statistics.mean(size for costs in samples.values() for _, size in costs)
-    print(f"\n{kind}, {together:.0f} in an invocation\n")
-    print("| stage | CPU, ms | added by this stage | messages per CPU second |")
-    print("|---|---|---|---|")
-    before = 0.0
-    for stage, costs in samples.items():
-        cost = statistics.median(seconds for seconds, _ in costs)
-        print(f"| {STAGES[stage]} | {cost * 1000:.2f} | {(cost - before) * 1000:.2f} | {1 / cost:,.0f} |")
-        before = cost
-    for stage in ("telemetry", "logs"):
-        shares = [
-            1 - without / cost for (without, _), (cost, _) in zip(samples["database"], samples[stage], strict=True)
-        ]
-        spread = f"rounds: {min(shares):.0%} to {max(shares):.0%}"
-        print(f"\nTelemetry's share at '{STAGES[stage]}': {statistics.median(shares):.0%} ({spread})")
+def print_table(orders: Costs, events: Costs) -> None:
+    print("\n| CPU ms per message | order from a queue | event in a batch of 100 |\n|---|---|---|")
+    for stage, title in STAGES.items():
+        cells = [f"{statistics.median(costs[stage]) * 1000:.2f}" for costs in (orders, events)]
+        print(f"| {title} | {' | '.join(cells)} |")
+    for stage, title in (("telemetry", "telemetry's share"), ("logs", "telemetry's share with success logs")):
+        print(f"| {title} | {_share(orders, stage)} | {_share(events, stage)} |")
+
+
+def _share(costs: Costs, stage: str) -> str:
+    """Return the share of a stage's cost that the stage without telemetry lacks, with its range over the rounds."""
+    percents = [100 * (1 - without / cost) for without, cost in zip(costs["database"], costs[stage], strict=True)]
+    return f"{statistics.median(percents):.0f}% ({min(percents):.0f} to {max(percents):.0f})"
 
 
 async def run(messages: int, batches: int, rounds: int) -> None:
@@ -206,9 +207,11 @@ async def run(messages: int, batches: int, rounds: int) -> None:
         ):
             producer = Producer(queues, stack.event_hubs.connection_string)
             instance = Instance(stack.host.url, session)
-            await measure_memory(instance, producer, messages, batches * ARTICLES * MOVEMENTS_PER_ARTICLE)
-            await measure(instance, producer.orders, "orders", messages, rounds)
-            await measure(instance, producer.movements, "movements", batches * ARTICLES * MOVEMENTS_PER_ARTICLE, rounds)
+            movements = batches * ARTICLES * MOVEMENTS_PER_ARTICLE
+            await measure_memory(instance, producer, messages, movements)
+            orders = await measure(instance, producer.orders, "orders", messages, rounds)
+            events = await measure(instance, producer.movements, "movements", movements, rounds)
+    print_table(orders, events)
 
 
 def main() -> None:

@@ -35,8 +35,6 @@ from shared.transports.settlement import Settlement
 app = func.FunctionApp()
 DONE: Counter[str] = Counter()
 """The number of processed messages or events, by queue or hub."""
-CALLS: Counter[str] = Counter()
-"""The number of function invocations, by queue or event hub name."""
 OPEN_CLIENTS = AsyncExitStack()
 """Keeps the Cosmos DB clients open for the lifetime of the worker."""
 STAGES_WITH_TELEMETRY = ("telemetry", "logs", "memory")
@@ -90,7 +88,6 @@ def register_queue_function(stage: str, consumer: QueueConsumer[Any] | None) -> 
         if consumer:
             await service_bus.consume(consumer, message, settlement)
         DONE[queue] += 1
-        CALLS[queue] += 1
 
 
 def register_hub_function(stage: str, consumer: StreamConsumer[Any] | None) -> None:
@@ -114,7 +111,6 @@ def register_hub_function(stage: str, consumer: StreamConsumer[Any] | None) -> N
         if consumer:
             await event_hubs.consume(consumer, events, context)
         DONE[hub] += len(events)
-        CALLS[hub] += 1
 
 
 PLACE_ORDER, RECORD_MOVEMENT = wiring.consumer("place_order"), wiring.stream_consumer("record_movement")
@@ -133,6 +129,6 @@ for name, each in stages(RECORD_MOVEMENT.consumer, "stock", "sku").items():
 
 @app.route(route="spent", trigger_arg_name="request", methods=["GET"], auth_level=func.AuthLevel.ANONYMOUS)
 async def spent(request: func.HttpRequest) -> func.HttpResponse:  # noqa: ARG001 - required by the trigger
-    """Return this process's message and invocation counts, CPU seconds and peak memory in MiB."""
+    """Return this process's message counts, CPU seconds and peak memory in MiB."""
     used = {"seconds": time.process_time(), "memory": resource.getrusage(resource.RUSAGE_SELF).ru_maxrss / MEBIBYTE}
-    return func.HttpResponse(json.dumps({"done": DONE, "calls": CALLS, **used}))
+    return func.HttpResponse(json.dumps({"done": DONE, **used}))

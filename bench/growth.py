@@ -32,7 +32,7 @@ from local.stack.supervisor import TOPOLOGY
 from shared.stores.cosmos import CosmosStore
 from shared.stores.cosmos_account import Account, open_client, open_container
 
-from .measuring import Variant, measure, print_tables
+from .measuring import Phase, Variant, measure
 from .messages import DAY, Library, example_marker, placed_orders
 
 DATABASE = "growth"
@@ -116,13 +116,18 @@ async def run(sizes: Sequence[int], count: int, rounds: int) -> None:
             database_on(file) as cosmos,
             open_client(Account.from_connection_string(cosmos.connection_string)) as client,
         ):
-            variants = []
+            variants: list[Variant] = []
             for size in sizes:
                 container = await open_container(client, DATABASE, str(size), partition_key_path="/orderId")
                 library = Library(CosmosStore(container=container, partition_property="orderId"))
-                variants.append(Variant(name=f"{size:,} markers", handle=library.consume, reset=library.reset))
-            results = await measure(cosmos, variants, placed_orders, count=count, rounds=rounds, concurrencies=(1,))
-            print_tables(variants, results)
+                variants.append(library.variant(f"{size:,}"))
+            results = await measure(cosmos, variants, placed_orders, count=count, rounds=rounds)
+    print("| stored markers |", " | ".join(Phase), "|")
+    print("|---|" + "---|" * len(Phase))
+    smallest, *larger = variants
+    for variant in larger:
+        ratios = [samples[variant.name].cpu_ratio(samples[smallest.name]) for samples in results.values()]
+        print(f"| {variant.name} against {smallest.name} |", " | ".join(f"{ratio:.2f} ×" for ratio in ratios), "|")
 
 
 def main() -> None:

@@ -6,22 +6,29 @@ reported separately. The report shows the median over the rounds and the ratio t
 """
 
 import asyncio
+import itertools
 import statistics
 import sys
 import time
-from collections.abc import Callable, Iterable, Iterator, Sequence
-from concurrent.futures import ThreadPoolExecutor
+import uuid
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass, field, replace
+from datetime import UTC, datetime, timedelta
 from enum import StrEnum
-from typing import Any
+from typing import Any, cast
+
+from azure.functions.servicebus import ServiceBusMessage
 
 from local.stack import Cosmos
 from shared.idempotency import Delivery
+from shared.transports.service_bus import deliveries
 
 MILLISECONDS = 1000
 _WARM_UP = 20
 """The number of messages in the warm-up round, which is not measured."""
+_LOCK = timedelta(minutes=1)
+_sequence_numbers = itertools.count(1)
 
 
 class Phase(StrEnum):
@@ -30,11 +37,40 @@ class Phase(StrEnum):
     NEW = "new"
     """A message that no process has handled before."""
     HOT = "hot duplicate"
-    """A duplicate sent to the process that handled the original message and still has it in its cache."""
+    """A duplicate that the producer resent. The receiving process has handled the original, and may have cached it."""
     REDELIVERED = "redelivered"
     """A duplicate that the broker redelivered (delivery count 2). The receiving process has not cached the original."""
     COLD = "cold duplicate"
     """A duplicate that the producer resent (delivery count 1). The receiving process has not cached the original."""
+
+
+def enqueued(sent: Delivery) -> Delivery:
+    """Return a message with the time and sequence number that the broker gives it when a producer sends it now."""
+    position = {"x-opt-sequence-number": next(_sequence_numbers)}
+    return replace(sent, enqueued_at=datetime.now(UTC), system_properties=position)
+
+
+def received(original: Delivery, phase: Phase) -> ServiceBusMessage:
+    """Return the object that the Functions worker passes to a trigger for this delivery of an enqueued message."""
+    delivery = enqueued(original) if phase in (Phase.HOT, Phase.COLD) else original
+    return ServiceBusMessage(
+        body=delivery.body,
+        message_id=str(delivery.message_id),
+        delivery_count=2 if phase is Phase.REDELIVERED else 1,
+        enqueued_time_utc=delivery.enqueued_at,
+        sequence_number=cast(int, delivery.system_properties["x-opt-sequence-number"]),
+        lock_token=str(uuid.uuid4()),
+        locked_until=datetime.now(UTC) + _LOCK,
+        application_properties={},
+        user_properties={},
+        content_type="application/json",
+    )
+
+
+def as_delivery(message: ServiceBusMessage) -> Delivery:
+    """Return the message in the form that the sample's parser reads."""
+    [delivery] = deliveries(message, "orders")
+    return delivery
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -45,21 +81,21 @@ class Variant:
     """The implementation's label in the tables of results."""
     handle: Callable[[Any], Any]
     """Processes one message. It is a coroutine function, or a blocking function if `threads` is set."""
-    prepare: Callable[[Delivery], Any] = lambda delivery: delivery
-    """Converts a delivery into the argument of `handle`. The conversion is not timed."""
+    prepare: Callable[[ServiceBusMessage], Any] = as_delivery
+    """Converts a trigger's message into the argument of `handle`. The conversion is not timed."""
     reset: Callable[[], None] = lambda: None
     """Clears the implementation's in-process cache of processed messages."""
     context: Callable[[], AbstractContextManager[Any]] = nullcontext
     """Returns a context manager that sets process-wide state, such as a log level, during the measurement."""
     threads: bool = False
-    """Whether `handle` is blocking and needs one thread per concurrent message."""
+    """Whether `handle` is blocking and needs a thread."""
     baseline: str | None = None
     """The name of the implementation to compare this one's CPU time with. None means the first one in the list."""
 
 
 @dataclass(slots=True)
 class Samples:
-    """The measurements from all rounds for one implementation, one kind of delivery and one concurrency level."""
+    """The measurements from all rounds for one implementation and one kind of delivery."""
 
     cpu: list[float] = field(default_factory=list)
     """CPU seconds of this process per message, with one entry per round."""
@@ -82,8 +118,8 @@ class Samples:
         return statistics.quantiles(self.seconds, n=100)[percent - 1]
 
 
-type Results = dict[tuple[int, Phase], dict[str, Samples]]
-"""The measurements, keyed first by concurrency and kind of delivery, then by the name of the implementation."""
+type Results = dict[Phase, dict[str, Samples]]
+"""The measurements, keyed first by kind of delivery, then by the name of the implementation."""
 
 
 async def measure(
@@ -93,17 +129,16 @@ async def measure(
     *,
     count: int,
     rounds: int,
-    concurrencies: Sequence[int] = (1,),
     phases: Sequence[Phase] = tuple(Phase),
 ) -> Results:
-    """Measure each implementation in `variants` with each kind of delivery in `phases`.
+    """Measure each implementation in `variants` with each kind of delivery in `phases`, one message at a time.
 
-    `messages(n)` must return n deliveries with new message ids.
+    `messages(n)` must return n enqueued messages with new ids.
     """
-    results: Results = {(concurrency, phase): {} for concurrency in concurrencies for phase in phases}
-    await _round(cosmos, variants, messages, _WARM_UP, (1,), {(1, phase): {} for phase in Phase})
+    results: Results = {phase: {} for phase in phases}
+    await _round(cosmos, variants, messages, _WARM_UP, {phase: {} for phase in phases})
     for number in range(rounds):
-        await _round(cosmos, variants if number % 2 else variants[::-1], messages, count, concurrencies, results)
+        await _round(cosmos, variants if number % 2 else variants[::-1], messages, count, results)
         print(".", end="", flush=True, file=sys.stderr)
     print(file=sys.stderr)
     return results
@@ -114,51 +149,40 @@ async def _round(
     variants: Sequence[Variant],
     messages: Callable[[int], Sequence[Delivery]],
     count: int,
-    concurrencies: Sequence[int],
     results: Results,
 ) -> None:
-    for concurrency in concurrencies:
-        sent = {variant.name: messages(count) for variant in variants}
-        for phase in (each for each in Phase if (concurrency, each) in results):
-            for variant in variants:
-                if phase is not Phase.HOT:
-                    variant.reset()
-                attempt = 2 if phase is Phase.REDELIVERED else 1
-                prepared = [variant.prepare(replace(delivery, attempt=attempt)) for delivery in sent[variant.name]]
-                samples = results[concurrency, phase].setdefault(variant.name, Samples())
-                await cosmos.channel.call("DELETE", "/_local/requests")
-                with variant.context():
-                    started = time.process_time()
-                    samples.seconds += await _run(variant, prepared, concurrency)
-                    samples.cpu.append((time.process_time() - started) / count)
-                journal = (await cosmos.channel.call("GET", "/_local/requests"))["requests"]
-                samples.requests += len(journal)
-                samples.charge += sum(request["charge"] for request in journal)
+    sent = {variant.name: messages(count) for variant in variants}
+    for phase, by_name in results.items():
+        for variant in variants:
+            if phase is not Phase.HOT:
+                variant.reset()
+            prepared = [variant.prepare(received(original, phase)) for original in sent[variant.name]]
+            samples = by_name.setdefault(variant.name, Samples())
+            await cosmos.channel.call("DELETE", "/_local/requests")
+            with variant.context():
+                started = time.process_time()
+                samples.seconds += await _run(variant, prepared)
+                samples.cpu.append((time.process_time() - started) / count)
+            journal = (await cosmos.channel.call("GET", "/_local/requests"))["requests"]
+            samples.requests += len(journal)
+            samples.charge += sum(request["charge"] for request in journal)
 
 
-async def _run(variant: Variant, prepared: Iterable[Any], concurrency: int) -> list[float]:
-    """Process the messages with the given concurrency and return the latency of each in seconds."""
-    waiting = iter(prepared)
+async def _run(variant: Variant, prepared: Iterable[Any]) -> list[float]:
+    """Process the messages, and return the latency of each in seconds."""
     if variant.threads:
-        with ThreadPoolExecutor(concurrency) as pool:
-            loop = asyncio.get_running_loop()
-            ends = [loop.run_in_executor(pool, _one_by_one, variant, waiting) for _ in range(concurrency)]
-            return [seconds for end in ends for seconds in await end]
-    seconds: list[float] = []
-
-    async def one_by_one() -> None:
-        for message in waiting:
-            started = time.perf_counter()
-            await variant.handle(message)
-            seconds.append(time.perf_counter() - started)
-
-    await asyncio.gather(*(one_by_one() for _ in range(concurrency)))
+        return await asyncio.to_thread(_run_blocking, variant, prepared)
+    seconds = []
+    for message in prepared:
+        started = time.perf_counter()
+        await variant.handle(message)
+        seconds.append(time.perf_counter() - started)
     return seconds
 
 
-def _one_by_one(variant: Variant, waiting: Iterator[Any]) -> list[float]:
+def _run_blocking(variant: Variant, prepared: Iterable[Any]) -> list[float]:
     seconds = []
-    for message in waiting:
+    for message in prepared:
         started = time.perf_counter()
         variant.handle(message)
         seconds.append(time.perf_counter() - started)
@@ -166,19 +190,12 @@ def _one_by_one(variant: Variant, waiting: Iterator[Any]) -> list[float]:
 
 
 def print_tables(variants: Sequence[Variant], results: Results) -> None:
-    """Print one Markdown table for each kind of delivery and concurrency level."""
-    baselines = {variant.name: variant.baseline or variants[0].name for variant in variants}
-    for (concurrency, phase), samples in results.items():
-        print(f"\n{phase}, {concurrency} at a time\n")
-        print("| variant | client CPU, ms | times the baseline | requests | RU (local formula) | p50, ms | p99, ms |")
-        print("|---|---|---|---|---|---|---|")
-        cpu = {name: statistics.median(each.cpu) for name, each in samples.items()}
+    """Print the absolute times behind the ratios. They depend on the machine, so they go to the standard error."""
+    for phase, samples in results.items():
+        lines = ["", f"| {phase} | CPU, ms | latency: p50, ms | p99, ms |", "|---|---|---|---|"]
         for variant in variants:
             each = samples[variant.name]
-            count = len(each.seconds)
-            print(
-                f"| {variant.name} | {cpu[variant.name] * MILLISECONDS:.3f}"
-                f" | {each.cpu_ratio(samples[baselines[variant.name]]):.2f}"
-                f" | {each.requests / count:.2f} | {each.charge / count:.1f}"
-                f" | {each.percentile(50) * MILLISECONDS:.2f} | {each.percentile(99) * MILLISECONDS:.2f} |"
-            )
+            times = (statistics.median(each.cpu), each.percentile(50), each.percentile(99))
+            cells = " | ".join(f"{seconds * MILLISECONDS:.2f}" for seconds in times)
+            lines.append(f"| {variant.name} | {cells} |")
+        print(*lines, sep="\n", file=sys.stderr)

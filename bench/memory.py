@@ -3,7 +3,7 @@
     python -m bench.memory [--messages 100000]
 
 The consumer has the same marker cache as in a real app. Its store keeps nothing, so all growth comes
-from the library. Each result size runs in its own process, and the table shows peak resident memory in MiB.
+from the library. Each result size runs in its own process, and the table shows peak resident memory.
 
 The last row has troubled traffic: 16 messages at a time, half of them for one key, and 2% fail and are released.
 """
@@ -18,7 +18,7 @@ from collections.abc import Mapping, Sequence
 from concurrent.futures import ProcessPoolExecutor
 from contextlib import suppress
 from dataclasses import replace
-from datetime import timedelta
+from datetime import UTC, datetime, timedelta
 from multiprocessing import get_context
 from typing import Any
 
@@ -41,8 +41,6 @@ from shared.idempotency.retries.policy import QueueLimits
 DAY = RetentionWindow(86_400)
 RESULTS = (0, 1_000, 10_000)
 """Sizes in bytes of the handler's result, which is stored in the marker."""
-STOPS = (0, 1_000, 10_000, 30_000, 100_000, 300_000, 1_000_000)
-"""The message counts at which memory is measured."""
 _CACHE_SIZE = 10_000
 """The capacity of the marker cache. It is the same as in a real app (`shared/app/wiring/consumers.py`)."""
 _MEBIBYTE = 1024**2 if sys.platform == "darwin" else 1024
@@ -96,6 +94,18 @@ class OneBalanceStore(NullStore):
         return [self._balance.etag] * len(operations)
 
 
+def delivered(number: int, body: Mapping[str, Any], partition_key: str | None = None) -> Delivery:
+    """Return a first delivery with the fields that Service Bus sets."""
+    return Delivery(
+        source="notes",
+        message_id=str(number),
+        body=json.dumps(body).encode(),
+        partition_key=partition_key,
+        enqueued_at=datetime.now(UTC),
+        system_properties={"x-opt-sequence-number": number},
+    )
+
+
 def consumer(result_bytes: int) -> IdempotentConsumer[dict[str, Any]]:
     async def note(message: dict[str, Any], work: UnitOfWork) -> str:
         work.create({"id": "note"} | message)
@@ -123,7 +133,7 @@ async def _memory_after(subject: IdempotentConsumer[dict[str, Any]], stops: Sequ
     done = 0
     for stop in stops:
         for n in range(done, stop):
-            await subject.consume(Delivery(source="notes", message_id=str(n), body=json.dumps({"id": str(n)}).encode()))
+            await subject.consume(delivered(n, {"id": str(n)}))
         done = stop
         samples.append(resource.getrusage(resource.RUSAGE_SELF).ru_maxrss / _MEBIBYTE)
         print(".", end="", flush=True, file=sys.stderr)
@@ -155,8 +165,7 @@ async def _memory_in_trouble(stops: Sequence[int]) -> list[float]:
                 return
             # The last messages are healthy, because a failing one is released only while the queue is busy.
             fails = n % _FAILING_EVERY == 0 and n < stops[-1] - _FAILING_EVERY
-            body, key = json.dumps({"fails": fails}).encode(), _BUSY if n % 2 else str(n)
-            delivery = Delivery(source="notes", message_id=str(n), partition_key=key, body=body)
+            delivery = delivered(n, {"fails": fails}, _BUSY if n % 2 else str(n))
             with suppress(Released):
                 await subject.consume_all([delivery], queue=_QUEUE)
 
@@ -165,7 +174,7 @@ async def _memory_in_trouble(stops: Sequence[int]) -> list[float]:
 
 
 def run(messages: int) -> None:
-    stops = [*(stop for stop in STOPS if stop < messages), messages]
+    stops = [stop for stop in (0, _CACHE_SIZE) if stop < messages] + [messages]
     rows = []
     for result_bytes in RESULTS:
         with ProcessPoolExecutor(1, mp_context=get_context("spawn")) as alone:
@@ -173,7 +182,7 @@ def run(messages: int) -> None:
     with ProcessPoolExecutor(1, mp_context=get_context("spawn")) as alone:
         troubled = alone.submit(memory_in_trouble, stops).result()
     print(file=sys.stderr)
-    print("| bytes of a result |", " | ".join(f"{stop:,}" for stop in stops), "|")
+    print("| peak MiB, by bytes of a result |", " | ".join(f"after {stop:,}" for stop in stops), "|")
     print("|---|" + "---|" * len(stops))
     for result_bytes, samples in zip(RESULTS, rows, strict=True):
         print(f"| {result_bytes:,} |", " | ".join(f"{mebibytes:.0f}" for mebibytes in samples), "|")

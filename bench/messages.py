@@ -1,10 +1,8 @@
-"""Compare this library's cost per message with that of a bare SDK call that writes the same marker and document.
+"""Measure how telemetry and client settings change the CPU time of a new message, and where that time goes.
 
-    python -m bench.messages [--messages 100] [--rounds 15] [--at-once 1 32] [--new-only] [--profile]
+    python -m bench.messages [--messages 100] [--rounds 15]
 
-Microsoft's SDK talks to the local Cosmos DB server, which runs in a separate process. The bare SDK code parses the
-message, and writes its document and a prebuilt deduplication marker in one transactional batch, with no error handling.
-For a duplicate, it only reads the marker. `measuring.py` describes the method.
+This module also has the orders and the consumer that `peers` and `growth` measure. `measuring.py` describes the method.
 """
 
 import argparse
@@ -15,8 +13,7 @@ import tempfile
 import uuid
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
-from dataclasses import dataclass, field
-from datetime import UTC, datetime
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
 
@@ -41,7 +38,6 @@ from shared.idempotency import (
     InboxMarker,
     RetentionWindow,
     UnitOfWork,
-    silent,
 )
 from shared.retail.orders import PlaceOrder, order_id_of
 from shared.stores.cosmos import CosmosStore
@@ -50,21 +46,23 @@ from shared.stores.late import LateStore, SearchedStore
 from shared.stores.memory import MemoryStore
 from shared.telemetry import Telemetry
 
-from .measuring import Phase, Variant, measure, print_tables
+from .measuring import Phase, Variant, enqueued, measure, received
 from .profiling import print_profile
 
 DAY = RetentionWindow(86_400)
 TRACES_PER_SECOND = 5
 """The default trace sampling rate of the Azure Monitor OpenTelemetry distro. A deployed app uses this rate."""
+_PROFILE_ROUNDS = 2
+"""The profile gets this many times a variant's messages, because it takes less than one sample of each."""
 
 app = IdempotentApp(database="retail")
 orders = app.container("orders", partition_key="/orderId")
 
 
 def placed_orders(count: int) -> list[Delivery]:
-    """Return orders of about 250 bytes each, with new ids."""
+    """Return enqueued orders of about 250 bytes each, with new ids."""
     run = uuid.uuid4().hex[:8]
-    return [_placed_order(f"{run}-{n}") for n in range(count)]
+    return [enqueued(_placed_order(f"{run}-{n}")) for n in range(count)]
 
 
 def _placed_order(order_id: str) -> Delivery:
@@ -96,19 +94,6 @@ async def keep_order(order: PlaceOrder, work: UnitOfWork) -> dict[str, Any]:
     return {"orderId": order.order_id}
 
 
-def as_service_bus_message(delivery: Delivery) -> ServiceBusMessage:
-    """Convert a `Delivery` to the object that the Functions worker passes to a Service Bus trigger."""
-    return ServiceBusMessage(
-        body=delivery.body,
-        message_id=str(delivery.message_id),
-        delivery_count=delivery.attempt,
-        enqueued_time_utc=datetime.now(UTC),
-        application_properties={},
-        user_properties={},
-        content_type="application/json",
-    )
-
-
 @dataclass(slots=True)
 class Baseline:
     """Processes an order with the SDK alone: one batch for a new message, or one point read for a duplicate."""
@@ -131,34 +116,41 @@ class Baseline:
         self.done.add(order_id)
 
 
+class InstantSettlement:
+    """Completes a message without a request. Every implementation would pay the host for that alike."""
+
+    async def complete(self, lock_token: str) -> None:
+        pass
+
+
 class Library:
-    """Processes orders with this library, by running the `keep_order` handler against the given store."""
+    """Processes orders with the trigger function that this library generates for `keep_order`.
+
+    Without `telemetry`, it runs as in an app that has set up no OpenTelemetry SDK.
+    """
 
     def __init__(self, store: SearchedStore, telemetry: Telemetry | None = None) -> None:
-        self._adapters = Adapters(store=lambda _: store, telemetry=telemetry, hook=None if telemetry else silent)
+        self._adapters = Adapters(store=lambda _: store, telemetry=telemetry)
+        self._settlement = InstantSettlement()
         self.reset()
 
     def reset(self) -> None:
         """Rebuild the consumer as a new worker process would, with an empty cache and no history of duplicates."""
-        runtime = Runtime(app, {}, self._adapters)
-        self._consumer = runtime.consumers["keep_order"].consumer
-        [function] = functions_for(runtime)
+        [function] = functions_for(Runtime(app, {}, self._adapters))
         self._function = function.build().get_user_function()
 
-    async def consume(self, delivery: Delivery) -> None:
-        """Call the consumer directly, without the trigger function."""
-        await self._consumer.consume(delivery)
-
     async def receive(self, message: ServiceBusMessage) -> None:
-        """Call the trigger function that the library generates. As in `Baseline`, the message is not settled."""
-        await self._function(message, None)
+        await self._function(message, self._settlement)
+
+    def variant(self, name: str) -> Variant:
+        return Variant(name=name, handle=self.receive, prepare=lambda message: message, reset=self.reset)
 
 
 async def example_marker() -> dict[str, Any]:
     """Return a marker document written by the library, so that the baseline can send one of the same size."""
     [order] = placed_orders(1)
     memory = MemoryStore(partition_property="orderId")
-    await Library(memory).consume(order)
+    await Library(memory).receive(received(order, Phase.NEW))
     key = DeduplicationKey.of("keep_order", order.source, order.message_id)
     marker = await memory.read(order_id_of(order), InboxMarker(DAY).marker_id(order, key))
     assert marker
@@ -212,32 +204,10 @@ def with_telemetry(
         return CosmosStore(container=container, partition_property="orderId", hook=telemetry.hook)
 
     library = Library(LateStore(open_store, "orderId"), telemetry)
-    return Variant(
-        name=name,
-        handle=library.receive,
-        prepare=as_service_bus_message,
-        reset=library.reset,
-        context=lambda: info_logs(handler),
-    )
+    return replace(library.variant(name), context=lambda: info_logs(handler))
 
 
-def variants(container: ContainerProxy, default_container: ContainerProxy, marker: dict[str, Any]) -> list[Variant]:
-    """Return the variants to compare: the bare SDK, and the library with different telemetry settings.
-
-    `default_container` is the same container as `container`, opened by a client with the SDK's default settings.
-    """
-    bare = Library(CosmosStore(container=container, partition_property="orderId"))
-    return [
-        Variant(name="baseline: the SDK alone, our client settings", handle=Baseline(container, marker).handle),
-        with_telemetry("deployed defaults: 5 traces/s, no success logs", container),
-        Variant(name="consumer alone, no telemetry", handle=bare.consume, reset=bare.reset),
-        with_telemetry("5 traces/s, success logs", container, log_every_event=True),
-        with_telemetry("every trace, success logs", container, ALWAYS_ON, log_every_event=True),
-        Variant(name="the SDK alone, its default settings", handle=Baseline(default_container, marker).handle),
-    ]
-
-
-async def run(count: int, rounds: int, at_once: Sequence[int], phases: Sequence[Phase], *, profile: bool) -> None:
+async def run(count: int, rounds: int) -> None:
     marker = await example_marker()
     with tempfile.TemporaryDirectory() as logs:
         async with (
@@ -247,31 +217,29 @@ async def run(count: int, rounds: int, at_once: Sequence[int], phases: Sequence[
         ):
             container = await open_container(client, "retail", "orders", partition_key_path="/orderId")
             default_container = default_client.get_database_client("retail").get_container_client("orders")
-            all_variants = variants(container, default_container, marker)
+            defaults = with_telemetry("default telemetry", container)
+            success_logs = with_telemetry("success logs", container, log_every_event=True)
+            every_trace = with_telemetry("success logs and every trace", container, ALWAYS_ON, log_every_event=True)
+            bare = Variant(name="the baseline", handle=Baseline(container, marker).handle)
+            untuned = Variant(name="the SDK's default settings", handle=Baseline(default_container, marker).handle)
+            variants = (defaults, success_logs, every_trace, bare, untuned)
             results = await measure(
-                stack.cosmos,
-                all_variants,
-                placed_orders,
-                count=count,
-                rounds=rounds,
-                concurrencies=at_once,
-                phases=phases,
+                stack.cosmos, variants, placed_orders, count=count, rounds=rounds, phases=[Phase.NEW]
             )
-            print_tables(all_variants, results)
-            if profile:
-                await print_profile(all_variants[1], placed_orders(count * rounds))
+            samples = results[Phase.NEW]
+            print("| change | compared with | CPU time |\n|---|---|---|")
+            for changed, unchanged in ((success_logs, defaults), (every_trace, defaults), (untuned, bare)):
+                ratio = samples[changed.name].cpu_ratio(samples[unchanged.name])
+                print(f"| {changed.name} | {unchanged.name} | {ratio:.2f} × |")
+            await print_profile(defaults, placed_orders(count * rounds * _PROFILE_ROUNDS))
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--messages", type=int, default=100, help="messages in each measurement (default 100)")
     parser.add_argument("--rounds", type=int, default=15, help="number of rounds (default 15)")
-    parser.add_argument("--at-once", type=int, nargs="+", default=[1, 32], help="concurrent messages (default 1 32)")
-    parser.add_argument("--new-only", action="store_true", help="measure no duplicates")
-    parser.add_argument("--profile", action="store_true", help="profile a new message with the deployed defaults")
     args = parser.parse_args()
-    phases = [Phase.NEW] if args.new_only else list(Phase)
-    asyncio.run(run(args.messages, args.rounds, args.at_once, phases, profile=args.profile))
+    asyncio.run(run(args.messages, args.rounds))
 
 
 if __name__ == "__main__":

@@ -23,6 +23,7 @@ from azure.core.pipeline.transport import RequestsTransport
 from azure.cosmos import ContainerProxy as BlockingContainer
 from azure.cosmos import CosmosClient as BlockingClient
 from azure.cosmos.aio import ContainerProxy
+from azure.functions.servicebus import ServiceBusMessage
 
 from local.stack import Stack
 from shared.app import IdempotentApp
@@ -36,7 +37,7 @@ from .adapters.by_hand import ByHand
 from .adapters.idemkit_on_cosmos import Idemkit, check
 from .adapters.order import document_of
 from .adapters.powertools_on_cosmos import Powertools
-from .measuring import Variant, measure, print_tables
+from .measuring import Variant, as_delivery, measure, print_tables
 from .messages import DAY, Baseline, Library, example_marker, placed_orders, with_telemetry
 
 BLOCKING_BASELINE = "baseline: the SDK's blocking client"
@@ -76,13 +77,15 @@ def blocking(connection_string: str) -> Iterator[BlockingContainer]:
         yield client.get_database_client("retail").get_container_client("orders")
 
 
-def protected_by_once(container: ContainerProxy) -> Callable[[Delivery], Awaitable[None]]:
+def protected_by_once(container: ContainerProxy) -> Callable[[ServiceBusMessage, Delivery], Awaitable[None]]:
     """Return a function that writes the order under `@app.once`. It reads its connection from the environment."""
     app = IdempotentApp(database="retail")
     keys = app.container("orders", partition_key="/orderId")
 
-    @app.once("orders", identity=order_id_of, fingerprint=lambda delivery: delivery.body, container=keys)
-    async def place_order(delivery: Delivery) -> None:
+    @app.once(
+        "orders", identity=lambda message: message.message_id, fingerprint=ServiceBusMessage.get_body, container=keys
+    )
+    async def place_order(message: ServiceBusMessage, delivery: Delivery) -> None:  # noqa: ARG001 - `once` reads it
         await container.create_item(document_of(delivery))
 
     return place_order
@@ -90,12 +93,17 @@ def protected_by_once(container: ContainerProxy) -> Callable[[Delivery], Awaitab
 
 def variants(container: ContainerProxy, blocking_container: BlockingContainer, marker: dict[str, Any]) -> list[Variant]:
     library = Library(CosmosStore(container=container, partition_property="orderId"))
+    once = protected_by_once(container)
     by_hand, idemkit, powertools = ByHand(container), Idemkit(container), Powertools(blocking_container)
     return [
         Variant(name="baseline: the SDK alone", handle=Baseline(container, marker).handle),
         with_telemetry("this library, default telemetry", container),
-        Variant(name="this library, no telemetry", handle=library.consume, reset=library.reset),
-        Variant(name="this library, once", handle=protected_by_once(container)),
+        library.variant("this library, no telemetry"),
+        Variant(
+            name="this library, once",
+            handle=lambda both: once(*both),
+            prepare=lambda message: (message, as_delivery(message)),
+        ),
         Variant(name="by hand: transactional batch", handle=by_hand.transactional_batch),
         Variant(name="by hand: create, then write", handle=by_hand.create_then_write),
         Variant(name="by hand: read, then write", handle=by_hand.read_then_write),
@@ -127,12 +135,11 @@ async def run(count: int, rounds: int, *, keep: bool) -> None:
                 await check(container)
                 with blocking(address) as blocking_container:
                     compared = variants(container, blocking_container, marker)
-                    results = await measure(
-                        stack.cosmos, compared, placed_orders, count=count, rounds=rounds, concurrencies=(1,)
-                    )
+                    results = await measure(stack.cosmos, compared, placed_orders, count=count, rounds=rounds)
     print_tables(compared, results)
+    costs = cost.of(compared, results)
+    print("", *cost.tables(costs), sep="\n")
     if keep:
-        costs = cost.of(compared, results)
         cost.write(costs)
         picture.draw_all(costs)
 
@@ -141,9 +148,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--messages", type=int, default=100, help="messages in each measurement (default 100)")
     parser.add_argument("--rounds", type=int, default=15, help="number of rounds (default 15)")
-    parser.add_argument(
-        "--keep", action="store_true", help="write the results to cost.json, the READMEs and the charts"
-    )
+    parser.add_argument("--keep", action="store_true", help="write the results to cost.json and the pictures")
     args = parser.parse_args()
     asyncio.run(run(args.messages, args.rounds, keep=args.keep))
 

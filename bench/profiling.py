@@ -10,7 +10,7 @@ from types import FrameType
 
 from shared.idempotency import Delivery
 
-from .measuring import Variant
+from .measuring import Phase, Variant, received
 
 _INTERVAL = 0.001
 """The CPU time between stack samples, in seconds. The kernel rounds it up to the resolution of its timer."""
@@ -35,7 +35,7 @@ time counts towards the component that called it.
 
 async def print_profile(variant: Variant, deliveries: Sequence[Delivery]) -> None:
     """Process the messages one at a time, and print the share of CPU time that each library component used."""
-    messages = [variant.prepare(delivery) for delivery in deliveries]
+    messages = [variant.prepare(received(delivery, Phase.NEW)) for delivery in deliveries]
     samples: Counter[str] = Counter()
     signal.signal(signal.SIGPROF, lambda _, frame: samples.update([_component(frame)]))
     signal.setitimer(signal.ITIMER_PROF, _INTERVAL, _INTERVAL)
@@ -45,7 +45,7 @@ async def print_profile(variant: Variant, deliveries: Sequence[Delivery]) -> Non
                 await variant.handle(message)
     finally:
         signal.setitimer(signal.ITIMER_PROF, 0)
-    print(f"\n{variant.name}: {samples.total()} samples\n\n| component | share of CPU |\n|---|---|")
+    print(f"\n{samples.total()} stack samples\n\n| component | share of CPU |\n|---|---|")
     for component, count in samples.most_common():
         print(f"| {component} | {count / samples.total():.0%} |")
 

@@ -21,17 +21,19 @@ import time
 import uuid
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
 from azure.cosmos.aio import ContainerProxy, CosmosClient
+from azure.cosmos.exceptions import CosmosResourceNotFoundError
 from azure.eventhub import EventData
 from azure.servicebus import ServiceBusMessage
 from azure.servicebus.aio import ServiceBusClient, ServiceBusSender
 
 from local.demo.hubs import Hub, parked_events
-from local.demo.waiting import until
+from local.demo.waiting import cancel, until
 from local.stack import QueueStatistics, Stack
 
 from .traffic_app import CONTAINER, DATABASE, Deposit, app
@@ -46,8 +48,11 @@ EVENTS_PER_ACCOUNT = 10
 """A failing event is in the middle of its account's events, so that healthy ones are ordered behind it."""
 EVENTS_PER_MESSAGE = 2
 """Events are cheaper than queue messages, so the hub gets more of them."""
-PLAIN_ONE_KEY_SHARE = 0.2
-"""The plain function is so slow on one key that it gets only this share of the messages."""
+SLOW_KEY_SHARE = 0.2
+"""One key is so slow with the plain function, or with checked deposits, that it gets only this share of messages."""
+SECOND_WRITER_SECONDS = 0.15
+CHECKED = "checked on one key"
+SECOND_WRITER = "checked, with a second writer, on one key"
 PAST_LOCK_SECONDS = 61
 HUB = "hub"
 
@@ -71,6 +76,8 @@ ROWS = (
     Row("2% transient failures, queue with 100 deliveries", "transient", "queue-100", "plain-queue"),
     Row("2% bugs, event hub, after the first rejection", "bug", HUB, None),
     Row("every message on one key", "one key", "queue-100", "plain-queue"),
+    Row("40 ms handlers on one key", CHECKED, "queue-100", "plain-queue"),
+    Row("40 ms handlers on one key, with a second writer", SECOND_WRITER, "queue-100", "plain-queue"),
     Row("16 one-second handlers on one key", "slow on one key", "queue-100", "plain-queue", baseline="slow"),
 )
 
@@ -105,6 +112,8 @@ def deposits(traffic: str, count: int, per_account: int = 1) -> list[Deposit]:
         message = Deposit(id=f"{run}-{number}", account=f"{run}-account-{account}", run=run)
         if is_slow:
             message["kind"] = "slow"
+        elif traffic in (CHECKED, SECOND_WRITER):
+            message["kind"] = "checked"
         elif traffic in ("bug", "transient") and number % FAILING_EVERY == FAILING_EVERY // 2:
             message["kind"] = traffic
         messages.append(message)
@@ -137,9 +146,26 @@ class Driver:
         await self.stack.cosmos.channel.call("DELETE", "/_local/requests")
         if entity == HUB:
             return await self._through_hub(deposits(traffic, count * EVENTS_PER_MESSAGE, EVENTS_PER_ACCOUNT))
-        if entity.startswith("plain") and traffic == "one key":
-            count = math.ceil(count * PLAIN_ONE_KEY_SHARE)
-        return await self._through_service_bus(entity, deposits(traffic, count))
+        if traffic in (CHECKED, SECOND_WRITER) or (entity.startswith("plain") and traffic == "one key"):
+            count = math.ceil(count * SLOW_KEY_SHARE)
+        messages = deposits(traffic, count)
+        if traffic != SECOND_WRITER:
+            return await self._through_service_bus(entity, messages)
+        writer = asyncio.create_task(self._keep_writing(messages[0]["account"]))
+        try:
+            result = await self._through_service_bus(entity, messages)
+            if writer.done():
+                raise ValueError("The second writer stopped early.") from writer.exception()
+            return result
+        finally:
+            await cancel(writer)
+
+    async def _keep_writing(self, account: str) -> None:
+        """Change the balance's ETag again and again, as another service would. Only this writer sends patches."""
+        while True:
+            await asyncio.sleep(SECOND_WRITER_SECONDS)
+            with suppress(CosmosResourceNotFoundError):  # The first deposit creates the balance.
+                await self.accounts.patch_item("balance", account, [{"op": "incr", "path": "/reviews", "value": 1}])
 
     async def _through_service_bus(self, entity: str, messages: Sequence[Deposit]) -> Result:
         async def counts() -> QueueStatistics:
@@ -192,7 +218,7 @@ class Driver:
         return len(await parked_events(self.stack, f"{HUB}/$Default"))
 
     async def _result(self, messages: Sequence[Deposit], started: float) -> Result:
-        requests = len(await self.stack.cosmos.requests(CONTAINER))
+        requests = sum(request.operation != "Patch" for request in await self.stack.cosmos.requests(CONTAINER))
         documents = await self._documents(messages)
         check_totals(documents, itertools.filterfalse(is_failing, messages))
         seconds = max(document["at"] for document in documents) - started

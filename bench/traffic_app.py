@@ -1,7 +1,8 @@
 """Defines the function app that `bench.traffic` measures: idempotent consumers, and plain functions with the same work.
 
-A deposit reads and writes its account's balance. A slow deposit waits, and then creates a document of its own. Every
-write records the time, from which the benchmark learns when the last healthy message was applied.
+A deposit reads and writes its account's balance. A checked deposit waits between the two, as if it called a service.
+A slow deposit waits, and then creates a document of its own. Every write records the time, from which the
+benchmark learns when the last healthy message was applied.
 """
 
 import asyncio
@@ -27,6 +28,7 @@ from shared.stores.cosmos_account import Account, open_client
 
 DATABASE, CONTAINER = "bench", "accounts"
 SLOW_SECONDS = 1.0
+CHECK_SECONDS = 0.04
 SHORT_HOLDING = Holding(seconds=5, tries=1)
 """Gets the hub's first failing event rejected within seconds. A full wait for a later one would still be visible."""
 
@@ -39,11 +41,13 @@ class Deposit(TypedDict):
     account: str
     run: str
     kind: NotRequired[str]
-    """Either "bug", "transient" or "slow". An ordinary deposit has no kind."""
+    """Either "bug", "transient", "checked" or "slow". An ordinary deposit has no kind."""
 
 
-def credited(balance: Mapping[str, Any] | None, message: Deposit) -> dict[str, Any]:
+async def credited(balance: Mapping[str, Any] | None, message: Deposit) -> dict[str, Any]:
     """Return the balance with one more deposit. A failing message raises until the benchmark repairs its account."""
+    if message.get("kind") == "checked":
+        await asyncio.sleep(CHECK_SECONDS)
     balance = balance or {"id": "balance", "account": message["account"], "run": message["run"], "deposits": 0}
     if not balance.get("repaired"):
         if message.get("kind") == "bug":
@@ -55,7 +59,7 @@ def credited(balance: Mapping[str, Any] | None, message: Deposit) -> dict[str, A
 
 async def slow_receipt(message: Deposit) -> dict[str, Any]:
     await asyncio.sleep(SLOW_SECONDS)
-    return credited(None, message) | {"id": message["id"]}
+    return await credited(None, message) | {"id": message["id"]}
 
 
 @app.on_queue("queue-10", function_name="queue_10", container=accounts, partition="account")
@@ -66,7 +70,7 @@ async def deposit(message: Deposit, work: UnitOfWork) -> None:
     if message.get("kind") == "slow":
         work.create(await slow_receipt(message))
     else:
-        work.upsert(credited(await work.get("balance"), message))
+        work.upsert(await credited(await work.get("balance"), message))
 
 
 _open_clients = AsyncExitStack()
@@ -88,10 +92,10 @@ async def plain_deposit(message: Deposit) -> None:
             try:
                 balance = await container.read_item("balance", message["account"])
             except CosmosResourceNotFoundError:
-                await container.create_item(credited(None, message))
+                await container.create_item(await credited(None, message))
             else:
                 unchanged: dict[str, Any] = {"etag": balance["_etag"], "match_condition": MatchConditions.IfNotModified}
-                await container.replace_item("balance", credited(balance, message), **unchanged)
+                await container.replace_item("balance", await credited(balance, message), **unchanged)
             return
 
 
