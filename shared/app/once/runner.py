@@ -3,7 +3,7 @@
 import asyncio
 import atexit
 import threading
-from collections.abc import Coroutine
+from collections.abc import Awaitable, Coroutine
 from contextvars import ContextVar
 from typing import Any, Protocol
 
@@ -28,7 +28,7 @@ class Runner(Protocol):
     @property
     def runtime(self) -> OnceRuntime: ...
 
-    async def run[R](self, call: Coroutine[Any, Any, R]) -> R: ...
+    def run[R](self, call: Coroutine[Any, Any, R]) -> Awaitable[R]: ...
 
     def block[R](self, call: Coroutine[Any, Any, R]) -> R:
         """Like `run`, but for a synchronous caller."""
@@ -60,8 +60,8 @@ class BackgroundRunner[T: OnceRuntime]:
         """False after `close`, and in a forked process, which does not inherit the thread."""
         return self._thread.is_alive()
 
-    async def run[R](self, call: Coroutine[Any, Any, R]) -> R:
-        return await asyncio.wrap_future(asyncio.run_coroutine_threadsafe(call, self._loop))
+    def run[R](self, call: Coroutine[Any, Any, R]) -> Awaitable[R]:
+        return asyncio.wrap_future(asyncio.run_coroutine_threadsafe(call, self._loop))
 
     def block[R](self, call: Coroutine[Any, Any, R]) -> R:
         return asyncio.run_coroutine_threadsafe(call, self._loop).result()
