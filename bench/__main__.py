@@ -12,10 +12,10 @@ import time
 from pathlib import Path
 
 MEASUREMENTS = {
-    "peers": "--messages 60 --rounds 9",
+    "peers": "--messages 60 --rounds 11",
     "messages": "--messages 60 --rounds 15",
     "deployed": "--messages 100 --batches 10 --rounds 3",
-    "traffic": "--messages 400 --rounds 2",
+    "traffic": "--messages 300 --rounds 2",
     "relay_latency": "--messages 20",
     "memory": "--messages 50000",
     "growth": "--markers 1000 100000 --messages 50 --rounds 5",

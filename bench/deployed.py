@@ -189,7 +189,7 @@ def print_table(orders: Costs, events: Costs) -> None:
 def _share(costs: Costs, stage: str) -> str:
     """Return the share of a stage's cost that the stage without telemetry lacks, with its range over the rounds."""
     percents = [100 * (1 - without / cost) for without, cost in zip(costs["database"], costs[stage], strict=True)]
-    return f"{statistics.median(percents):.0f}% ({min(percents):.0f} to {max(percents):.0f})"
+    return f"{statistics.median(percents):z.0f}% ({min(percents):z.0f} to {max(percents):z.0f})"
 
 
 async def run(messages: int, batches: int, rounds: int) -> None:
