@@ -14,6 +14,8 @@ from pathlib import Path
 from py_compile import PycInvalidationMode
 
 _TARGET = Path(".python_packages/lib/site-packages")
+_NOT_DEPLOYED = ("local", "docs", "infra")
+"""The installed library's local services, manual and templates. Only its command line uses them."""
 _PLATFORMS = ["manylinux2014_x86_64", *(f"manylinux_2_{glibc}_x86_64" for glibc in range(17, 29))]
 _VERSION = f"{sys.version_info.major}.{sys.version_info.minor}"
 
@@ -31,6 +33,13 @@ def install(python: str) -> None:
         command += ["--constraint=constraints.txt"]
     if subprocess.run(command).returncode:
         sys.exit(f"Could not install requirements.txt as Linux x86-64 wheels for Python {_VERSION}. See pip's error.")
+
+
+def remove_development_folders() -> None:
+    for name in _NOT_DEPLOYED:
+        folder = _TARGET / "idempotent_consumers" / name
+        if folder.exists():
+            shutil.rmtree(folder)
 
 
 def compile_app() -> bool:
@@ -56,6 +65,7 @@ def main() -> None:
             builder = venv.EnvBuilder(with_pip=True, symlinks=sys.platform != "win32")
             builder.create(folder)
             install(builder.ensure_directories(folder).env_exe)
+    remove_development_folders()
     # Compile the libraries now, or every new instance would do so at start-up. Use hash-based .pyc files, because
     # deployment changes modification times. Like pip, ignore library files that do not compile, such as templates.
     compileall.compile_dir(_TARGET, quiet=2, invalidation_mode=PycInvalidationMode.UNCHECKED_HASH)

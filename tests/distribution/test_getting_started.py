@@ -87,6 +87,8 @@ def test_the_project_is_packaged_and_its_templates_compile(shop, ca_bundle):
     shop.run(documented("topology"))
     shop.run(f"env -u XDG_CACHE_HOME SSL_CERT_FILE={shlex.quote(ca_bundle)} sh infra/hooks/package.sh")
     assert not list(shop.folder.glob(".python_packages/lib/site-packages/watchfiles*"))
+    library = shop.folder / ".python_packages/lib/site-packages/idempotent_consumers"
+    assert {each.name for each in library.iterdir()} & {"app", "docs", "infra", "local"} == {"app"}
     # The deployment package contains Linux x86-64 binaries, so it can be imported only on that platform.
     if sysconfig.get_platform() == "linux-x86_64":
         names = "import function_app; print([f.get_function_name() for f in function_app.app.get_functions()])"

@@ -195,9 +195,11 @@ def test_the_app_is_checked_with_the_settings_that_it_will_have(project):
         assert (text in result.stderr, bool(result.returncode)) == (True, bool(text)), result.stderr
 
 
-def write_wheel(version, platform):
+def write_wheel(version, platform, files=()):
     with zipfile.ZipFile(f"demo-{version}-py3-none-{platform}.whl", "w") as archive:
         archive.writestr("demo.py", f"version = {version}")
+        for name in files:
+            archive.writestr(name, "")
         archive.writestr(f"demo-{version}.dist-info/METADATA", f"Metadata-Version: 2.1\nName: demo\nVersion: {version}")
         archive.writestr(f"demo-{version}.dist-info/WHEEL", "Wheel-Version: 1.0\nRoot-Is-Purelib: true")
         archive.writestr(f"demo-{version}.dist-info/RECORD", "")
@@ -214,3 +216,21 @@ def test_package_hook_installs_constrained_wheels_for_the_hosting_plan_and_write
     assert Path(".python_packages/lib/site-packages/demo.py").read_text() == "version = 1"
     flags = {path.name.partition(".")[0]: path.read_bytes()[4] for path in project.rglob("*.pyc")}
     assert (flags["demo"], flags["function_app"]) == (0b01, 0b11), "PEP 552: unchecked and checked hash"
+
+
+def test_package_hook_removes_only_the_librarys_local_services_manual_and_templates(project):
+    names = ("local", "docs", "infra")
+    removed = [f"idempotent_consumers/{name}/a.py" for name in names]
+    kept = [f"{parent}{name}/a.py" for parent in ("", "other/", "idempotent_consumers/app/") for name in names]
+    kept += ["idempotent_consumers/__init__.py", "idempotent_consumers/host.json"]
+    own = [Path(parent, name, "a.py") for parent in ("", "idempotent_consumers") for name in names]
+    for file in own:
+        file.parent.mkdir(parents=True, exist_ok=True)
+        file.touch()
+    write_wheel(1, "any", removed + kept)
+    Path("requirements.txt").write_text("--no-index\n--find-links .\ndemo\n")
+    result = run_hook("prepackage")
+    assert result.returncode == 0, result.stderr
+    libraries = Path(".python_packages/lib/site-packages")
+    assert [name for name in removed + kept if (libraries / name).exists()] == kept
+    assert [file for file in own if not file.exists()] == []
