@@ -2,8 +2,6 @@
 
 import click
 
-from ..operations.doctor import run_checks
-from ..operations.doctor.checks import Verdict
 from .invocation import ExitCode
 from .operating import Operator, operator_command
 
@@ -12,6 +10,9 @@ from .operating import Operator, operator_command
 @operator_command
 async def command(operator: Operator) -> ExitCode:
     """Check configuration and connectivity. Exit code 1 if a check fails."""
+    from ..operations.doctor import run_checks
+    from ..operations.doctor.checks import Verdict
+
     operator.services.target.require_unambiguous()  # The checks write test documents.
     operator.show_target()
     findings = await run_checks(

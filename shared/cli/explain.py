@@ -2,10 +2,7 @@
 
 import click
 
-from ..operations.database.documents import list_arguments
 from ..operations.errors import Gaps
-from ..operations.history.collection import UNKNOWN, history
-from ..operations.stuck_work.pending import Step
 from ..operations.text import moment, public_fields
 from .invocation import ExitCode
 from .operating import Operator, operator_command
@@ -22,6 +19,10 @@ async def command(operator: Operator, id: str, source: str | None) -> ExitCode:
     HTTP Idempotency-Key, a partition key value such as an order id, or the correlation id of a message that has failed.
     --json adds keys, attempt ids and whole results.
     """
+    from ..operations.database.documents import list_arguments
+    from ..operations.history.collection import UNKNOWN, history
+    from ..operations.stuck_work.pending import Step
+
     gaps, out = Gaps(), operator.out
     found = await history(operator.services, id, source, gaps)
     if found.events:

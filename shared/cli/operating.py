@@ -1,4 +1,7 @@
-"""Provides the decorator, options and helpers for all commands that connect to Azure services."""
+"""Provides the decorator, options and helpers for all commands that connect to Azure services.
+
+The Azure SDKs are slow to import. They are imported when a command runs, because its help does not need them.
+"""
 
 import asyncio
 import functools
@@ -6,19 +9,21 @@ import logging
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
 from dataclasses import dataclass
-from typing import Any
+from importlib import import_module
+from typing import TYPE_CHECKING, Any
 
 import click
 
-from ..app import DeclarationError
-from ..operations.audit.trail import Audit, Subject
-from ..operations.environment.services import Services
 from ..operations.errors import Gaps, InvalidRequest, ServiceUnavailable
-from ..operations.stuck_work.pending import Step
 from ..operations.text import shell_words
 from .confirmation import confirmed, is_interactive
 from .invocation import ExitCode, Invocation, common_options, exported
 from .output import Output
+
+if TYPE_CHECKING:
+    from ..operations.audit.trail import Audit, Subject
+    from ..operations.environment.services import Services
+    from ..operations.stuck_work.pending import Step
 
 _DEFAULT_LIMIT = 50
 _NO_REASON = "No reason was given."
@@ -33,14 +38,16 @@ class Operator:
     """Gives a command its common options, its Azure clients and its output. `operator_command` passes it in."""
 
     invocation: Invocation
-    services: Services
+    services: "Services"
     out: Output
 
     def show_target(self) -> None:
         self.out.line(f"Target: {self.services.target}")
 
-    async def begin_change(self, why: str | None, *, dry_run: bool) -> Audit | None:
+    async def begin_change(self, why: str | None, *, dry_run: bool) -> "Audit | None":
         """Print which environment will be changed. Unless this is a dry run, confirm it and start the audit trail."""
+        from ..operations.audit.trail import Audit
+
         self.show_target()
         if audit := await Audit.begin(self.services, why, dry_run=dry_run):
             self._confirm()
@@ -48,13 +55,15 @@ class Operator:
 
     @asynccontextmanager
     async def recording(
-        self, action: str, subject: Subject, parameters: Mapping[str, Any], why: str | None
+        self, action: str, subject: "Subject", parameters: Mapping[str, Any], why: str | None
     ) -> AsyncIterator[set[str]]:
         """Confirm and audit a change whose reason is optional. A local change is audited only if it has one.
 
         Earlier releases made these changes without access to the audit table. A script that passes no reason therefore
         gets a warning, not an error, if the table cannot be written.
         """
+        from ..operations.audit.trail import Audit
+
         self.services.target.require_unambiguous()
         self._confirm()
         async with AsyncExitStack() as recorded:
@@ -86,7 +95,7 @@ class Operator:
                 f"without this question, pass `{option}`."
             )
 
-    def show_step(self, step: Step, label: str = "Next") -> dict[str, Any]:
+    def show_step(self, step: "Step", label: str = "Next") -> dict[str, Any]:
         """Print what the operator should do next and the command for it. Return the same advice for --json."""
         command = self.invocation.command_line(step.arguments)
         shown: dict[str, Any] = {"advice": step.text, "command": command, "arguments": step.arguments}
@@ -119,6 +128,9 @@ def operator_command(body: Callable[..., Awaitable[ExitCode | None]]) -> Callabl
     """Turn `async def body(operator, **options)` into a click callback that loads the app and closes its clients."""
 
     async def run(invocation: Invocation, app: object, options: Mapping[str, Any]) -> ExitCode | None:
+        from ..app import DeclarationError
+        from ..operations.environment.services import Services
+
         try:
             services = Services.of(app, invocation.target)
         except (DeclarationError, TypeError) as error:
@@ -133,6 +145,8 @@ def operator_command(body: Callable[..., Awaitable[ExitCode | None]]) -> Callabl
     @click.pass_obj
     @functools.wraps(body)
     def callback(invocation: Invocation, /, **options: Any) -> ExitCode | None:
+        # Import the SDKs before the app does, so that a missing extra is not reported as a fault of the app.
+        import_module("..operations.environment.services", __package__)
         target = invocation.target
         if target.conflicts:
             invocation.output.note(

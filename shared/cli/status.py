@@ -1,15 +1,16 @@
 """The `status` command shows everything that needs an operator's attention, and what to do about it."""
 
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import click
 
 from ..operations.errors import Gaps
-from ..operations.failed_messages.causes import cause_of
-from ..operations.status.report import LIVE, Group, report
 from ..operations.text import age, public_fields
 from .invocation import ExitCode
 from .operating import Operator, operator_command
+
+if TYPE_CHECKING:
+    from ..operations.status.report import Group
 
 
 @click.command("status")
@@ -20,6 +21,8 @@ async def command(operator: Operator) -> ExitCode:
     Handle the items in the order shown. In a suggested command, words in capitals are placeholders to replace.
     What could not be checked is listed as unknown, and does not change the exit code.
     """
+    from ..operations.status.report import report
+
     operator.show_target()
     gaps, out = Gaps(), operator.out
     found = await report(operator.services, gaps, operator.invocation.folder)
@@ -39,8 +42,11 @@ async def command(operator: Operator) -> ExitCode:
     return ExitCode.ATTENTION if groups else ExitCode.OK
 
 
-def _show(operator: Operator, group: Group) -> dict[str, Any]:
+def _show(operator: Operator, group: "Group") -> dict[str, Any]:
     """Print a group, and return it for --json."""
+    from ..operations.failed_messages.causes import cause_of
+    from ..operations.status.report import LIVE
+
     out, listed = operator.out, "" if group.command == LIVE else f"{group.command}, "
     out.line()
     out.paragraph("", f"{group.owner}: {group.count:,} × {group.reason} ({listed}oldest {age(group.since)})")

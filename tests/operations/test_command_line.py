@@ -31,9 +31,20 @@ def test_every_command_has_json_and_help():
         assert ["--json"] in [each.opts for each in command.params], command.name
 
 
-def test_help_imports_no_sdk():
-    program = "import sys; from shared.cli.main import main; main(['--help']); sys.exit('azure.core' in sys.modules)"
-    assert b"dead-letters" in subprocess.run([sys.executable, "-c", program], capture_output=True, check=True).stdout  # noqa: S603
+@pytest.mark.parametrize("command", [[], ["status"], ["doctor"], ["explain"], ["dev"]], ids=" ".join)
+def test_help_imports_no_sdk(command):
+    program = "import sys; from shared.cli.main import main; main(); print(*sys.modules)"
+    output = subprocess.check_output([sys.executable, "-c", program, *command, "--help"], text=True)  # noqa: S603
+    *help_text, modules = output.splitlines()
+    assert help_text[0].startswith(" ".join(["Usage: idempotent-consumers", *command]))
+    assert {name.partition(".")[0] for name in modules.split()} & {"aiohttp", "azure", "pydantic"} == set()
+
+
+def test_a_missing_sdk_is_reported_as_a_missing_extra_and_not_as_a_fault_of_the_app():
+    program = "import sys; sys.modules['azure.cosmos.aio'] = None; from shared.cli.main import main; sys.exit(main())"
+    ran = subprocess.run([sys.executable, "-c", program, "status", "--from-env"], capture_output=True, text=True)  # noqa: S603
+    assert ran.returncode == 2
+    assert ran.stderr.endswith("Install the package with its cli extra: idempotent-consumers[cli].\n")
 
 
 @pytest.mark.parametrize(("option", "code"), [("--reas=Malformed", 0), ("--re=Malformed", 2)])
