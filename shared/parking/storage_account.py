@@ -1,6 +1,6 @@
 """Connects to the table and blob container that hold parked events (rejected events saved for an operator).
 
-The storage SDKs make up a tenth of an app's imports, and most instances never park an event. So importing this module
+The storage and identity SDKs are slow to import, and most instances never park an event. So importing this module
 does not import them; `import_sdks` does.
 """
 
@@ -13,7 +13,6 @@ from typing import TYPE_CHECKING, Any
 from azure.core.credentials_async import AsyncTokenCredential
 from azure.core.exceptions import AzureError
 from azure.core.pipeline.transport import AioHttpTransport
-from azure.identity.aio import DefaultAzureCredential, ManagedIdentityCredential
 
 if TYPE_CHECKING:
     from azure.data.tables.aio import TableClient
@@ -61,6 +60,19 @@ type StorageAccount = KeyedAccount | KeylessAccount
 
 
 @dataclass(frozen=True, slots=True)
+class TableConnection:
+    """A table's client, and its credential unless it uses a connection string."""
+
+    table: "TableClient"
+    identity: AsyncTokenCredential | None = None
+
+    async def close(self) -> None:
+        await self.table.close()
+        if self.identity:
+            await self.identity.close()
+
+
+@dataclass(frozen=True, slots=True)
 class Clients:
     """The table and blob clients. They connect on first use and stay connected until they are closed."""
 
@@ -89,6 +101,7 @@ class Clients:
 def import_sdks() -> None:
     """Import what `connect` needs, so that it does not block an event loop."""
     import_module("azure.data.tables.aio")
+    import_module("azure.identity.aio")
     import_module("azure.storage.blob.aio")
 
 
@@ -97,45 +110,51 @@ def connect(account: StorageAccount, container: str = CONTAINER, table: str = TA
 
     `container` and `table` default to those for parked events.
     """
-    from azure.data.tables.aio import TableClient
     from azure.storage.blob.aio import ContainerClient
 
+    tables = connect_table(account, table)
     match account:
-        case KeyedAccount(connection_string=text):
-            found = _SIGNATURE.search(text)
-            signature = found[0] if found else None
-            text = _SIGNATURE.sub(_PLACEHOLDER, text)
-            return Clients(
-                TableClient.from_connection_string(
-                    text, table, transport=_transport(signature), retry_total=_NO_RETRIES
-                ),
-                ContainerClient.from_connection_string(
-                    text, container, transport=_transport(signature), retry_total=_NO_RETRIES
-                ),
-                signature=signature,
+        case KeyedAccount():
+            text, signature = _without_signature(account)
+            blobs = ContainerClient.from_connection_string(
+                text, container, transport=_transport(signature), retry_total=_NO_RETRIES
             )
-        case KeylessAccount(name=name):
+            return Clients(tables.table, blobs, signature=signature)
+        case KeylessAccount():
+            url = account.blob_uri or f"https://{account.name}.blob.core.windows.net"
+            blobs = ContainerClient(url, container, tables.identity, retry_total=_NO_RETRIES)
+            return Clients(tables.table, blobs, tables.identity)
+
+
+def connect_table(account: StorageAccount, table: str = TABLE) -> TableConnection:
+    """Like `connect`, but without the blob client and its SDK."""
+    from azure.data.tables.aio import TableClient
+
+    match account:
+        case KeyedAccount():
+            text, signature = _without_signature(account)
+            client = TableClient.from_connection_string(
+                text, table, transport=_transport(signature), retry_total=_NO_RETRIES
+            )
+            return TableConnection(client)
+        case KeylessAccount():
+            url = account.table_uri or f"https://{account.name}.table.core.windows.net"
             credential = _credential_of(account)
-            return Clients(
-                TableClient(
-                    account.table_uri or f"https://{name}.table.core.windows.net",
-                    table,
-                    credential=credential,
-                    retry_total=_NO_RETRIES,
-                ),
-                ContainerClient(
-                    account.blob_uri or f"https://{name}.blob.core.windows.net",
-                    container,
-                    credential,
-                    retry_total=_NO_RETRIES,
-                ),
-                credential,
-            )
+            return TableConnection(TableClient(url, table, credential=credential, retry_total=_NO_RETRIES), credential)
+
+
+def _without_signature(account: KeyedAccount) -> tuple[str, str | None]:
+    """Return the connection string with a placeholder for its signature, and the signature if there is one."""
+    found = _SIGNATURE.search(account.connection_string)
+    return _SIGNATURE.sub(_PLACEHOLDER, account.connection_string), found[0] if found else None
 
 
 def _credential_of(account: KeylessAccount) -> AsyncTokenCredential:
     if account.credential:
         return account.credential()
+
+    from azure.identity.aio import DefaultAzureCredential, ManagedIdentityCredential
+
     return ManagedIdentityCredential(client_id=account.client_id) if account.client_id else DefaultAzureCredential()
 
 

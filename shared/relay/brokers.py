@@ -10,11 +10,11 @@ from importlib import import_module
 from typing import TYPE_CHECKING
 
 from ..idempotency import Destination, DestinationKind, Outgoing
-from .namespace import Namespace
 from .sender import Sender
 
 if TYPE_CHECKING:
     from .event_hubs import EventHubs
+    from .namespace import Namespace
     from .service_bus import ServiceBus
 
 
@@ -23,8 +23,8 @@ class Brokers:
 
     def __init__(
         self,
-        service_bus: Callable[[], Namespace],
-        event_hubs: Callable[[], Namespace],
+        service_bus: Callable[[], "Namespace"],
+        event_hubs: Callable[[], "Namespace"],
         resolve: Callable[[str], str] = str,
     ) -> None:
         """`service_bus` and `event_hubs` return a namespace's connection settings.

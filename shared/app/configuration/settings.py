@@ -118,6 +118,8 @@ def _storage_string(secret: SecretStr) -> SecretStr:
     endpoints = [value for name, value in parts.items() if name.endswith("endpoint")]
     endpoints.append(f"{scheme}://{parts.get('accountname', 'emulator')}.blob.{suffix}")
     _expect(all(map(is_url, endpoints)), "endpoints that are URLs without user and query")
+    if "blobendpoint" not in parts and not is_emulator:
+        _expect("accountname" in parts and "blobsecondaryendpoint" not in parts, "BlobEndpoint=<URL>")
     if with_signature and not parts.keys() & {"accountname", "tableendpoint"}:
         table_uri = _table_uri_beside(parts.get("blobendpoint", ""))
         _expect(table_uri, "TableEndpoint=<URL> beside the shared access signature")

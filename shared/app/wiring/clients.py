@@ -11,19 +11,11 @@ from functools import partial
 from importlib import import_module
 from typing import TYPE_CHECKING, cast
 
-from azure.core.credentials_async import AsyncTokenCredential
-from azure.identity.aio import (
-    ClientSecretCredential,
-    DefaultAzureCredential,
-    ManagedIdentityCredential,
-    WorkloadIdentityCredential,
-)
-
+from ...host_rules.app_settings import connection_settings
 from ...idempotency import Clock, Hook, TransientFailure
 from ...parking import storage_account
-from ...parking.storage_account import KeyedAccount, KeylessAccount
+from ...parking.storage_account import KeyedAccount, KeylessAccount, StorageAccount
 from ...relay.brokers import Brokers
-from ...relay.namespace import KeyedNamespace, KeylessNamespace, Namespace
 from ..checks.partitioning import stores_library_documents
 from ..configuration.names import resolve
 from ..configuration.settings import (
@@ -45,6 +37,7 @@ from ..once.declaration import DEFAULT_TABLE
 if TYPE_CHECKING:
     from azure.cosmos.aio import ContainerProxy, CosmosClient
 
+    from ...relay.namespace import Namespace
     from ...stores.cosmos import CosmosStore
     from ...stores.cosmos_account import Account
     from ...stores.table import TableStore
@@ -135,10 +128,11 @@ class AzureClients:
         """Return a document store that is backed by an Azure table. This makes no network request."""
         from ...stores.table import TableStore
 
-        clients = self.storage(table=self.resolve(table.name))
-        self._opened.push_async_callback(clients.close)
+        name = self.resolve(table.name)
+        connection = storage_account.connect_table(self._storage_account(), name)
+        self._opened.push_async_callback(connection.close)
         return TableStore(
-            table=clients.table,
+            table=connection.table,
             partition_property=table.partition_property,
             hook=hook,
             clock=clock,
@@ -149,18 +143,7 @@ class AzureClients:
         self, container: str = storage_account.CONTAINER, table: str = storage_account.TABLE
     ) -> storage_account.Clients:
         """Return new clients for a blob container and a table. The caller closes them."""
-        settings = self.settings(StorageSettings)
-        if settings.connection_string:
-            return storage_account.connect(
-                KeyedAccount(settings.connection_string.get_secret_value()), container, table
-            )
-        account = KeylessAccount(
-            settings.account_name or "",
-            blob_uri=settings.blob_service_uri,
-            table_uri=settings.table_service_uri,
-            credential=partial(_storage_credential, settings, self._declarations.connections.storage),
-        )
-        return storage_account.connect(account, container, table)
+        return storage_account.connect(self._storage_account(), container, table)
 
     async def close(self) -> None:
         """Close the shared clients."""
@@ -176,7 +159,7 @@ class AzureClients:
             name = self._declarations.connections[kind.service]
             settings = kind.read(self._environment, name)
             if isinstance(settings, StorageSettings):
-                settings.accepted_by(lambda text: storage_account.connect(KeyedAccount(text)), name)
+                settings.accepted_by(lambda text: storage_account.connect_table(KeyedAccount(text)), name)
             self._settings[kind] = settings
         return cast(S, self._settings[kind])
 
@@ -188,7 +171,23 @@ class AzureClients:
             return Account.from_connection_string(settings.connection_string.get_secret_value())
         return Account(settings.endpoint or "", client_id=settings.client_id)
 
-    def _namespace(self, kind: type[NamespaceSettings]) -> Namespace:
+    def _storage_account(self) -> StorageAccount:
+        settings = self.settings(StorageSettings)
+        if settings.connection_string:
+            return KeyedAccount(settings.connection_string.get_secret_value())
+
+        from .storage_credential import storage_credential
+
+        return KeylessAccount(
+            settings.account_name or "",
+            blob_uri=settings.blob_service_uri,
+            table_uri=settings.table_service_uri,
+            credential=partial(storage_credential, settings, self._declarations.connections.storage),
+        )
+
+    def _namespace(self, kind: type[NamespaceSettings]) -> "Namespace":
+        from ...relay.namespace import KeyedNamespace, KeylessNamespace  # The sender's module has imported it.
+
         settings = self.settings(kind)
         if settings.connection_string:
             return KeyedNamespace(settings.connection_string.get_secret_value())
@@ -196,15 +195,20 @@ class AzureClients:
 
 
 def _import_declared(declarations: Declarations, environment: Mapping[str, str]) -> None:
-    """Import now what the first message would need. Later, the import would block the event loop."""
+    """Import now what the first message would need. Later, the import would block the event loop.
+
+    Most instances never park or send a message. The parking lot and the senders import their SDKs in a thread.
+    """
     services = declarations.services
     triggers = {each.trigger for each in declarations.consumers.values()}
-    parses_storage_string = Service.STORAGE in services and environment.get(declarations.connections.storage)
+    storage = connection_settings(environment, declarations.connections.storage) if Service.STORAGE in services else {}
     if declarations.tables:
         import_module("...stores.table", __package__)
         import_module("...stores.table_purge", __package__)
-    if declarations.tables or parses_storage_string:
-        storage_account.import_sdks()
+    if "" in storage:  # The SDK checks the connection string.
+        import_module("azure.data.tables.aio")
+    if storage.keys() - {""}:
+        import_module(".storage_credential", __package__)
     try:
         if Service.COSMOS in services:
             import_module("...stores.cosmos", __package__)
@@ -215,25 +219,3 @@ def _import_declared(declarations: Declarations, environment: Mapping[str, str])
         raise DeclarationError(
             f"{error}. This app needs the package's `app` extra: in requirements.txt, replace [once] with [app]."
         ) from error
-
-
-def _storage_credential(settings: StorageSettings, name: str) -> AsyncTokenCredential:
-    """Create the credential that the Functions host would choose. This makes no request."""
-    client_id, tenant_id = settings.client_id, settings.tenant_id
-    try:
-        if settings.credential == "workloadidentity":
-            token_file = settings.token_file_path
-            return WorkloadIdentityCredential(tenant_id=tenant_id, client_id=client_id, token_file_path=token_file)
-        if settings.managed_identity_resource_id and not client_id:
-            # The async SDK sends this name unchanged, so it must be App Service's own.
-            return ManagedIdentityCredential(identity_config={"mi_res_id": settings.managed_identity_resource_id})
-        if not client_id:
-            return DefaultAzureCredential()
-        if settings.credential == "managedidentity":
-            return ManagedIdentityCredential(client_id=client_id)
-        if tenant_id and settings.client_secret:
-            return ClientSecretCredential(tenant_id, client_id, settings.client_secret.get_secret_value())
-        return DefaultAzureCredential(managed_identity_client_id=client_id)
-    except ValueError as error:  # such as a workload identity outside its cluster
-        problem = SettingsError(f"{name}: The credential cannot be created. {error}")
-        raise TransientFailure(str(problem)) from problem

@@ -25,8 +25,6 @@ from ...idempotency.diagnostics.mistakes import LikelyMistake, Mistakes
 from ...idempotency.once import Once
 from ...idempotency.storage.partition_key import PartitionKey
 from ...parking.table import TableParkingLot
-from ...relay.outlet import Outlet
-from ...relay.relay import OutboxRelay
 from ...relay.sender import Sender
 from ...stores.late import LateStore, SearchedStore
 from ...telemetry import Telemetry
@@ -48,6 +46,7 @@ from .owners import owner_of
 from .renaming import unread_queues
 
 if TYPE_CHECKING:
+    from ...relay.relay import OutboxRelay
     from ...stores.table import TableStore
 
 _logger = logging.getLogger("idempotency.app")
@@ -302,7 +301,10 @@ class Runtime:
         except (ValueError, TypeError) as error:
             raise DeclarationError(f"{declaration.function_name}: {error}") from error
 
-    def _relay(self, container: Container) -> OutboxRelay:
+    def _relay(self, container: Container) -> "OutboxRelay":
+        from ...relay.outlet import Outlet
+        from ...relay.relay import OutboxRelay
+
         consumers = [each for each in self.declarations.consumers.values() if each.container.name == container.name]
         destinations = {to.name: self._factory.destination(to) for each in consumers for to in each.publishes}
         sender = self._adapters.sender or self.clients.brokers.sender

@@ -17,7 +17,6 @@ import azure.functions as func
 from azure.functions.decorators.function_app import FunctionBuilder
 
 from ...idempotency.retries.policy import QueueLimits
-from ...relay import feed
 from ...transports import event_hubs, http, http_resource, service_bus, webhooks
 from ...transports import timer as timers
 from ...transports.settling import Settles
@@ -105,6 +104,8 @@ class _Functions:
             self._route(f"put_{name}", route, ["PUT"], level, lambda request: http_resource.put(resource, request))
 
     def relay(self, container: str, name: str) -> None:
+        from ...relay import feed
+
         async def function(documents: func.DocumentList, context: func.Context) -> None:
             await feed.relay(self._runtime.relays[container], documents, context)
 

@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 from shared.app import IdempotentApp, Runtime, SettingsError
 from shared.app.configuration.settings import CosmosSettings, EventHubsSettings, ServiceBusSettings, StorageSettings
 from shared.idempotency import TransientFailure
-from shared.parking.storage_account import KeyedAccount, connect
+from shared.parking.storage_account import KeyedAccount, connect, connect_table
 
 KEY = "c2VjcmV0LWtleQ=="
 CONNECTION = f"AccountEndpoint=http://127.0.0.1:8081/;AccountKey={KEY};"
@@ -36,7 +36,9 @@ cosmos = CosmosSettings.read
 
 
 def storage(environment: dict[str, str]) -> StorageSettings:
-    return StorageSettings.read(environment).accepted_by(clients, "AzureWebJobsStorage")
+    """Check the settings as the app does, without the Blob SDK."""
+    settings = StorageSettings.read(environment)
+    return settings.accepted_by(lambda text: connect_table(KeyedAccount(text)), "AzureWebJobsStorage")
 
 
 def check_all(environment: dict[str, str]) -> None:
@@ -154,6 +156,8 @@ def test_storage_accepts_an_account_name_with_a_managed_identity() -> None:
         (named(blobServiceUri=f"{BLOB}?sig=hunter2"), "AzureWebJobsStorage__blobServiceUri: Expected a URL"),
         (named(blobServiceUri="hunter2.blob.example"), "AzureWebJobsStorage__blobServiceUri: Expected a URL"),
         ({"AzureWebJobsStorage": "BlobEndpoint=https://a.example;SharedAccessSignature=sig=hunter2"}, "TableEndpoint"),
+        ({"AzureWebJobsStorage": "TableEndpoint=https://a.example;SharedAccessSignature=sig=hunter2"}, "BlobEndpoint"),
+        ({"AzureWebJobsStorage": f"{STORAGE};BlobSecondaryEndpoint=https://a.example"}, "BlobEndpoint"),
         ({"AzureWebJobsStorage": "hunter2"}, "AzureWebJobsStorage: Expected AccountName=<name>"),
         ({"AzureWebJobsStorage": "AccountName=shop;AccountKey=hunter2!"}, "AccountKey=<key in base64>"),
         ({"AzureWebJobsStorage__accountName": "hunter2.blob.core.windows.net"}, "AzureWebJobsStorage__accountName: "),
@@ -371,7 +375,7 @@ async def test_the_storage_credential_is_that_of_the_host(identity, kind, argume
     """The SDK's credential is created, but never asked for a token."""
     real = getattr(azure.identity.aio, f"{kind}Credential")
     create = Mock(wraps=real)
-    monkeypatch.setattr(f"shared.app.wiring.clients.{kind}Credential", create)
+    monkeypatch.setattr(f"shared.app.wiring.storage_credential.{kind}Credential", create)
     opened = Runtime(IdempotentApp(), named(blobServiceUri=BLOB) | identity).clients.storage()
     assert isinstance(opened.table.credential, real)
     assert [*create.call_args.args, *create.call_args.kwargs.items()] == arguments

@@ -4,6 +4,7 @@ import asyncio
 import json
 import logging
 import sys
+import threading
 from uuid import uuid4
 
 import azure.functions as func
@@ -11,7 +12,18 @@ from function_app import app, send_invoice
 
 logging.basicConfig(level=logging.INFO, stream=sys.stdout)
 functions = {each.get_function_name(): each.get_user_function() for each in app.get_functions()}
-indexed = set(sys.modules)
+looked_for = set()
+
+
+class Imports:
+    """A finder that finds nothing. It records each import, except those of `asyncio.to_thread`."""
+
+    def find_spec(self, name, _path=None, _target=None):
+        if not threading.current_thread().name.startswith("asyncio_"):
+            looked_for.add(name)
+
+
+sys.meta_path.insert(0, Imports())
 
 invoice = json.dumps({"invoiceId": str(uuid4())}).encode()
 without_id = json.dumps({"attachment": "x" * 70_000}).encode()  # is parked, partly in a blob
@@ -25,7 +37,7 @@ async def purge():
 
 
 asyncio.run(purge())
-late = set(sys.modules) - indexed
+late = looked_for & sys.modules.keys()
 
 from idempotent_consumers.testing import Harness  # noqa: E402
 

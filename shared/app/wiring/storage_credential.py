@@ -1,0 +1,35 @@
+"""Chooses the credential of an identity-based storage connection. Only apps with such a connection import this."""
+
+from azure.core.credentials_async import AsyncTokenCredential
+from azure.identity.aio import (
+    ClientSecretCredential,
+    DefaultAzureCredential,
+    ManagedIdentityCredential,
+    WorkloadIdentityCredential,
+)
+
+from ...idempotency import TransientFailure
+from ..configuration.settings import StorageSettings
+from ..errors import SettingsError
+
+
+def storage_credential(settings: StorageSettings, name: str) -> AsyncTokenCredential:
+    """Create the credential that the Functions host would choose. This makes no request."""
+    client_id, tenant_id = settings.client_id, settings.tenant_id
+    try:
+        if settings.credential == "workloadidentity":
+            token_file = settings.token_file_path
+            return WorkloadIdentityCredential(tenant_id=tenant_id, client_id=client_id, token_file_path=token_file)
+        if settings.managed_identity_resource_id and not client_id:
+            # The async SDK sends this name unchanged, so it must be App Service's own.
+            return ManagedIdentityCredential(identity_config={"mi_res_id": settings.managed_identity_resource_id})
+        if not client_id:
+            return DefaultAzureCredential()
+        if settings.credential == "managedidentity":
+            return ManagedIdentityCredential(client_id=client_id)
+        if tenant_id and settings.client_secret:
+            return ClientSecretCredential(tenant_id, client_id, settings.client_secret.get_secret_value())
+        return DefaultAzureCredential(managed_identity_client_id=client_id)
+    except ValueError as error:  # such as a workload identity outside its cluster
+        problem = SettingsError(f"{name}: The credential cannot be created. {error}")
+        raise TransientFailure(str(problem)) from problem
