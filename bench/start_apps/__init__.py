@@ -1,0 +1,1 @@
+"""The apps that `bench.start` measures, and the process that loads them."""
