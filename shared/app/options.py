@@ -44,7 +44,7 @@ class ConsumerOptions(TypedDict, total=False):
     """A message with the id of an earlier one but a different body is rejected instead of skipped as a duplicate. Pass
     `Ignore("field")` or `Include("field")` to choose which fields are compared. Defaults to the whole body."""
     legacy_markers: bool
-    """Whether to also look for a marker under the deduplication key that an earlier release of this library used. This
+    """Whether to also look for a marker under the deduplication key that an earlier version of this library used. This
     costs one extra read, but only for the few kinds of message whose key has changed. Defaults to True; pass False once
     the old markers have expired."""
     meaning: Callable[[Delivery], Sequence[Property]]

@@ -131,7 +131,7 @@ def bounds_of(cell):
     """Return the fewest and the most seconds that a cell stands for. A single figure may be off by a quarter."""
     if cell == "at once":
         return 0, 10
-    if cell == "never":
+    if cell == "until it is back":
         return inf, inf
     low, high, unit = re.fullmatch(r"(\d+)(?: to (\d+))? (minute|hour)s?", cell).groups()
     seconds = MINUTE if unit == "minute" else HOUR

@@ -44,7 +44,8 @@ class Holding:
     tries: int = _TRIES
     """After this many invocations, the message is rejected as `Failed` if others have succeeded in the meantime."""
     longest: timedelta = timedelta(hours=1)
-    """After this time a failing message is rejected even if nothing else has succeeded, unless the database is down."""
+    """After this time a failing message is rejected even if nothing else has succeeded, unless the database or an
+    effect's provider is down."""
     release: bool = True
     """Whether a busy queue or subscription may stop waiting for a failing message, to make room for others. The message
     comes back when its lock expires. Setting `seconds` or `tries` turns this off."""

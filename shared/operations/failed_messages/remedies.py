@@ -45,7 +45,10 @@ from .prediction import Advice, Prediction, predict, retention_of
 _BODY, _NEW_ID = ("--body", "FILE"), ("--new-id", "ID")
 REMEDIES: Mapping[str, Step] = {
     "Malformed": Step("Change the code to accept it, or fix the producer and correct the body.", ("resubmit", *_BODY)),
-    "NoStableKey": Step("Ask the producer for the missing id or partition.", ("resubmit", *_NEW_ID)),
+    "NoStableKey": Step(
+        "Ask the producer for the missing id or partition. Copies of one message must get the same id.",
+        ("resubmit", *_NEW_ID),
+    ),
     "IdentityMismatch": Step("Ask the producer whether the id or the body is right.", ("resubmit", *_BODY)),
     "FingerprintMismatch": Step("If it is a different message, give it its own id.", ("resubmit", *_NEW_ID)),
     "AlreadyExists": Step("Decide which of the two messages is right.", ("resubmit", *_BODY)),
