@@ -21,7 +21,7 @@ MEASUREMENTS = {
     "growth": "--markers 1000 100000 --messages 50 --rounds 5",
     "start": "",
 }
-"""Each benchmark module, with arguments that let them all finish in about ten minutes."""
+"""Each benchmark module, with arguments that let them all finish in ten to twenty minutes."""
 PAGE = Path(__file__).with_name("README.md")
 _TABLE = re.compile(r"^(?P<header>\|.*\n)(\|.*\n)+", re.MULTILINE)
 

@@ -43,7 +43,8 @@ def test_only_a_resend_has_a_later_place_in_the_queue(
 
 def test_the_main_readme_quotes_cost_json() -> None:
     text, costs = " ".join(Path(cost.ROOT, "README.md").read_text().split()), cost.read()
-    for name in ("this library, default telemetry", "by hand: transactional batch", "this library, once"):
+    ours = ("this library, default telemetry", "this library, no telemetry", "this library, once")
+    for name in (*ours, "by hand: transactional batch"):
         assert f"{costs[name]['new'].cpu_ratio:.1f} times" in text, name
 
 
