@@ -6,9 +6,10 @@ from pathlib import Path
 
 import pytest
 
-from bench import cost, messages, traffic
+from bench import cost, traffic
 from bench.__main__ import MEASUREMENTS, PAGE, with_tables
-from bench.measuring import Phase, as_delivery, received
+from bench.measuring import Phase, as_delivery, enqueued, received
+from shared.idempotency import Delivery
 
 
 def test_the_readme_tables_match_cost_json() -> None:
@@ -33,7 +34,7 @@ def test_keep_replaces_only_the_tables_that_were_printed() -> None:
 def test_only_a_resend_has_a_later_place_in_the_queue(
     phase: Phase, delivery_count: int, is_enqueued_again: bool
 ) -> None:
-    [order] = messages.placed_orders(1)
+    order = enqueued(Delivery(source="orders", message_id="1", body=b"{}"))
     original = replace(order, enqueued_at=datetime(2026, 1, 1, tzinfo=UTC))
     copy = as_delivery(received(original, phase))
     assert (copy.message_id, copy.body, copy.attempt) == (original.message_id, original.body, delivery_count)
