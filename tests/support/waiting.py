@@ -39,3 +39,13 @@ def wait_until[T](probe: Callable[[], T], seconds: float = 120) -> T:
             return value
         assert time.monotonic() < deadline, f"The condition did not hold within {seconds} seconds."
         time.sleep(_SLOW_POLL_SECONDS)
+
+
+async def invoked(host, sending: Awaitable[object], seconds: float = 20) -> None:
+    """Send a message, and return when the host invokes the function, before tasks created with the invocation run."""
+    async with asyncio.timeout(seconds):
+        sent = asyncio.ensure_future(sending)
+        while not host.in_flight:
+            if sent.done():
+                sent.result()
+            await asyncio.sleep(0)

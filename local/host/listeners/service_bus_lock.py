@@ -85,9 +85,8 @@ class Lock(Protocol):
         """Restarts the lock's duration. Raises the SDK's error when the broker refuses."""
 
 
-async def keep_locked(lock: Lock, name: str, clock: Clock, longest: timedelta) -> None:
-    """Renews the lock shortly before it ends, until cancelled, until it is lost, or until `longest` has passed."""
-    last_renewal = clock.now() + longest
+async def keep_locked(lock: Lock, name: str, clock: Clock, last_renewal: datetime) -> None:
+    """Renews the lock shortly before it ends, until cancelled, until it is lost, or until `last_renewal`."""
     while True:
         left = lock.locked_until - clock.now()
         if left <= timedelta():

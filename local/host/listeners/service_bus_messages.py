@@ -42,7 +42,7 @@ class Messages:
 
         Raises WorkerLost when the worker died: the message is not settled then.
         """
-        renewal = asyncio.create_task(self._keep(message)) if session is None else None
+        renewal = self._start_renewal(message) if session is None else None
         try:
             with ExitStack() as held:
                 held.enter_context(self.settlements.holding(message.lock_token, message))
@@ -61,9 +61,9 @@ class Messages:
         _log.warning("%s: message %s is given back, the host stops", self.name, message.message_id)
         await self._settle_rest(message, complete=False)
 
-    async def _keep(self, message: LockedMessage) -> None:
-        name = f"message {message.message_id}"
-        await keep_locked(message, name, self.clock, self.options.max_auto_lock_renewal)
+    def _start_renewal(self, message: LockedMessage) -> asyncio.Task[None]:
+        last_renewal = self.clock.now() + self.options.max_auto_lock_renewal
+        return asyncio.create_task(keep_locked(message, f"message {message.message_id}", self.clock, last_renewal))
 
     async def _invoke(self, received: ServiceBusReceivedMessage) -> bool:
         try:

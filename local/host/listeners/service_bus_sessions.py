@@ -139,8 +139,9 @@ class SessionListener:
 
     async def _work_on(self, session: Session) -> None:
         """Hands over the session's messages until none comes any more, then closes it."""
-        name, longest = f"session {session.id}", self._options.max_auto_lock_renewal
-        renewal = asyncio.create_task(keep_locked(session, name, self._messages.clock, longest))
+        name, clock = f"session {session.id}", self._messages.clock
+        last_renewal = clock.now() + self._options.max_auto_lock_renewal
+        renewal = asyncio.create_task(keep_locked(session, name, clock, last_renewal))
         free = asyncio.Semaphore(self._options.max_concurrent_calls_per_session)
         try:
             async with asyncio.TaskGroup() as invocations:

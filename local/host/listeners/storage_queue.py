@@ -7,7 +7,7 @@ import asyncio
 import logging
 import math
 from contextlib import AsyncExitStack
-from datetime import timedelta
+from datetime import datetime, timedelta
 
 from azure.core.exceptions import AzureError, ResourceNotFoundError
 from azure.storage.queue import QueueMessage
@@ -135,7 +135,7 @@ class StorageQueueListener:
 
     async def _run_hidden(self, message: QueueMessage, body: bytes) -> bool:
         finished = asyncio.Event()
-        renewal = asyncio.create_task(self._renew(message, finished))
+        renewal = asyncio.create_task(self._renew(message, self._clock.now() + INVISIBILITY / 2, finished))
         try:
             try:
                 return await self._invoke(message, body)
@@ -146,15 +146,15 @@ class StorageQueueListener:
             await self._hide(message, timedelta())
             raise
 
-    async def _renew(self, message: QueueMessage, finished: asyncio.Event) -> None:
-        pause = INVISIBILITY / 2
-        while await self._clock.reaches(self._clock.now() + pause, finished):
+    async def _renew(self, message: QueueMessage, due: datetime, finished: asyncio.Event) -> None:
+        """The caller sets `due`, because the clock can be advanced before this task first runs."""
+        while await self._clock.reaches(due, finished):
             try:
                 await self._hide(message, INVISIBILITY)
-                pause = INVISIBILITY / 2
+                due = self._clock.now() + INVISIBILITY / 2
             except (AzureError, OSError) as error:
                 _log.warning("%s could not keep message %s invisible: %s", self.name, message.id, error)
-                pause = _RENEWAL_RETRY
+                due = self._clock.now() + _RENEWAL_RETRY
 
     async def _invoke(self, message: QueueMessage, body: bytes) -> bool:
         function, text = self._function, TypedData(string=body.decode(errors="replace"))

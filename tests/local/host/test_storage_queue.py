@@ -13,7 +13,7 @@ import pytest_asyncio
 from azure.storage.queue.aio import QueueServiceClient
 
 from local.host.host import FunctionsHost
-from tests.support.waiting import eventually
+from tests.support.waiting import eventually, invoked
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 
@@ -179,11 +179,12 @@ async def test_a_long_invocation_renews_the_invisibility_and_deletes_with_the_ne
         return await update(self, *arguments, **options)
 
     monkeypatch.setattr(client, "update_message", recorded)
-    await queues.send("hold-long")
-    await eventually(lambda: queues.seen("hold-long"))
-    queues.host.advance_clock(timedelta(minutes=5))
-    await eventually(lambda: renewals)
-    (queues.folder / "hold-long").touch()
+    try:
+        await invoked(queues.host, queues.send("hold-long"))
+        queues.host.advance_clock(timedelta(minutes=5))
+        await eventually(lambda: renewals)
+    finally:
+        (queues.folder / "hold-long").touch()  # A message that stays held would block the following tests.
     await queues.drained()
     assert (renewals, len(queues.seen("hold-long"))) == ([600], 1)
 
