@@ -135,7 +135,7 @@ class HandlerTimeout(TimeoutError):
         self.place = place
 
 
-def ordinary(error: Exception | SystemExit) -> Exception:
+def exit_as_error(error: Exception | SystemExit) -> Exception:
     """Convert `SystemExit` to an unexpected exception. The host does not restart a worker that exits with code 0."""
     if isinstance(error, Exception):
         return error

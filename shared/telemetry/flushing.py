@@ -15,7 +15,7 @@ from typing import Any
 from opentelemetry.metrics import get_meter_provider
 
 from ..idempotency.clock import until_done
-from .harmless import harmless
+from .harmless import call_logging_errors
 
 _DELAY_SECONDS = 10.0
 _LONGEST_WAIT_SECONDS = 5.0
@@ -57,11 +57,11 @@ class Flusher:
             self._urgent_due = due
         if due >= self._next_start_attempt:
             self._next_start_attempt = due + _DELAY_SECONDS
-            harmless(self._start)
+            call_logging_errors(self._start)
 
     async def flush(self) -> None:
         """Flush now, and wait at most five seconds for the export."""
-        if not harmless(self._start):
+        if not call_logging_errors(self._start):
             return
         with self._lock:
             requested = self._requested = self._requested or Future()
@@ -77,7 +77,7 @@ class Flusher:
             return min(remaining, _DELAY_SECONDS)
         # Reset these first, so that a measurement that is recorded during the export gets another flush.
         self._idle_due = self._urgent_due = inf
-        harmless(_force_flush)
+        call_logging_errors(_force_flush)
         if requested:
             requested.set_result(None)
         return 0.0

@@ -7,7 +7,7 @@ from contextlib import suppress
 _logger = logging.getLogger("idempotency.telemetry")
 
 
-def harmless[**P, T](tell: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T | None:
+def call_logging_errors[**P, T](tell: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T | None:
     """Call `tell` and return its result. If it raises an exception, try to log it and return None."""
     try:
         return tell(*args, **kwargs)

@@ -9,7 +9,7 @@ from opentelemetry import metrics, trace
 
 from ..idempotency import Clock, Delivery, DeliveryEnded, Event, Ignored, Processed, StoreCall, SystemClock, Unsent
 from . import logs, tracebacks
-from .harmless import harmless
+from .harmless import call_logging_errors
 from .metrics import Metrics
 from .producers import traceparent_for
 from .traces import Traces
@@ -43,20 +43,20 @@ class Telemetry:
         Pass this method as a consumer's `hook`.
         """
         if not isinstance(event, DeliveryEnded):
-            harmless(self._metrics.tell, event)
-            harmless(self._traces.tell, event)
+            call_logging_errors(self._metrics.tell, event)
+            call_logging_errors(self._traces.tell, event)
             if not isinstance(event, StoreCall):  # Every message causes one of these, and it has no traceback.
-                harmless(tracebacks.tell, event)
-            harmless(logs.tell, event)
+                call_logging_errors(tracebacks.tell, event)
+            call_logging_errors(logs.tell, event)
             return
         if (invocation := underway()) and not invocation.finished:
             invocation.ended.append(event)  # Metrics for all of an invocation's messages are recorded when it ends.
         else:
-            harmless(self._metrics.tell, event)
+            call_logging_errors(self._metrics.tell, event)
         if event.error or event.cause:
-            harmless(tracebacks.tell, event)
+            call_logging_errors(tracebacks.tell, event)
         if self._log_every_event or not isinstance(event.outcome, Processed | Ignored) or event.delivery.attempt > 1:
-            harmless(logs.tell, event)
+            call_logging_errors(logs.tell, event)
 
     def message(self, consumer: str, queue: str, deliveries: Sequence[Delivery]) -> AbstractContextManager[None]:
         """Return a context manager that traces one Service Bus message, whose body may be a batch of events."""
@@ -79,4 +79,4 @@ class Telemetry:
 
         It identifies the current span or, if there is none, the producer's span. Returns None if neither exists.
         """
-        return harmless(traceparent_for, delivery)
+        return call_logging_errors(traceparent_for, delivery)

@@ -12,7 +12,7 @@ from opentelemetry.trace import Link, NonRecordingSpan, Span, SpanKind, StatusCo
 from ..idempotency import Delivery, DeliveryEnded, EffectDone, Event, Property, StoreCall, Unsent
 from .bounded import bounded_id
 from .ends import end_in, reason_in
-from .harmless import harmless
+from .harmless import call_logging_errors
 from .producers import producers_of
 from .underway import UNDERWAY, Underway, underway
 
@@ -117,7 +117,7 @@ class Traces:
         During the block, the context variable `UNDERWAY` holds `invocation`, which tracks the messages being handled.
         """
         before = UNDERWAY.set(invocation)
-        span = harmless(start) or trace.get_current_span()
+        span = call_logging_errors(start) or trace.get_current_span()
         here = context.attach(trace.set_span_in_context(span))
         error: BaseException | None = None
         try:
@@ -128,9 +128,9 @@ class Traces:
         finally:
             if invocation and self._on_end:
                 invocation.finished = True
-                harmless(self._on_end, invocation.ended)
+                call_logging_errors(self._on_end, invocation.ended)
             context.detach(here)
-            harmless(_end, span, invocation, error)
+            call_logging_errors(_end, span, invocation, error)
             UNDERWAY.reset(before)
 
 

@@ -21,7 +21,6 @@ from pydantic.alias_generators import to_camel
 from pydantic_core import PydanticCustomError
 
 from ...idempotency.storage.partition_key import PartitionKey
-from ..messages.json_reader import read_json
 
 FILE_FORMAT = ConfigDict(alias_generator=to_camel, extra="forbid", strict=True)
 _DURATION = re.compile(
@@ -206,9 +205,3 @@ def covered[T](retention: Callable[[T], object]) -> AfterValidator:
         return value
 
     return AfterValidator(check)
-
-
-def without_repeats(text: bytes) -> bytes:
-    """Return the JSON text unchanged. Raises `ValueError` if it is invalid or an object has a duplicate field."""
-    read_json(text, quote_names=True)
-    return text

@@ -35,7 +35,7 @@ def guarded(function: Callable[..., Any]) -> Callable[..., Any]:
     return wrapper
 
 
-def inescapable(error: Exception) -> Exception:
+def fail_invocation_with(error: Exception) -> Exception:
     """Return the error, and make a guarded function raise it at its end if that function has caught it."""
     unfinished = UNFINISHED.get()
     if unfinished is not None:

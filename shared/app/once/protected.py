@@ -30,7 +30,7 @@ from ...transports import http_answers
 from ...transports.http_answers import Problem
 from ...transports.parking import ParkedEvent
 from . import messages
-from .callers import UNFINISHED, inescapable, unfinished_inner_calls
+from .callers import UNFINISHED, fail_invocation_with, unfinished_inner_calls
 from .declaration import OnceDeclaration
 from .frameworks import error_status, is_request
 from .outputs import Outputs
@@ -166,7 +166,7 @@ class _Call:
                 self._parked = self._to_park()
             return self._waiting_for(self._run.begin(self._key, fingerprint))
         self._run.report_failure(fault)
-        raise inescapable(fault)
+        raise fail_invocation_with(fault)
 
     def end(self, result: object, unfinished: Sequence[Exception]) -> Coroutine[Any, Any, None]:
         """Return the store's part of the work after the function has returned.
@@ -211,13 +211,13 @@ class _Call:
                 detail = "The request has no usable id." if skipped.reason is Reason.NO_STABLE_KEY else ""
                 return self._outputs.respond(http_answers.rejected(skipped.reason, detail))
             case Rejected() if self._trigger == "activityTrigger":  # Its orchestrator must not continue.
-                raise inescapable(rejection_of(skipped.reason, skipped.description))
+                raise fail_invocation_with(rejection_of(skipped.reason, skipped.description))
             case Rejected():
                 return None
         if self._has_client:
             refusal = Problem.BUSY if isinstance(skipped, Contended) else Problem.UNAVAILABLE
             return self._outputs.respond(http_answers.refused(refusal))
-        raise inescapable(skipped)
+        raise fail_invocation_with(skipped)
 
     def _fails_invocation(self, error: Exception) -> bool:
         """Whether this exception of `identity` or `fingerprint` reaches the host. Otherwise the message is parked."""

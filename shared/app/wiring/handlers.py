@@ -11,7 +11,7 @@ from ...host_rules.host_json import read_host_settings
 from ...idempotency import Done, LookUp, SyncUnitOfWork, UnitOfWork
 from ...idempotency.diagnostics.mistakes import Mistakes
 from ...idempotency.effects.callables import start_look_up
-from ...idempotency.errors import ordinary
+from ...idempotency.errors import exit_as_error
 from ...idempotency.signatures import evaluate, signature_of
 from ...idempotency.storage.serialization import to_json
 from ...idempotency.threads.handler_thread import HandlerThread
@@ -120,7 +120,7 @@ def _async_look_up(look_up: LookUp, threads: HandlerThreads | None) -> Callable[
         try:
             answer = await run_in_thread(threads.new_thread(), functools.partial(look_up, idempotency_key))
         except SystemExit as error:
-            raise ordinary(error) from error
+            raise exit_as_error(error) from error
         return await answer if inspect.isawaitable(answer) else answer
 
     return ask

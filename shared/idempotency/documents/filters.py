@@ -1,16 +1,14 @@
 """Defines the filter of `work.find`, which compares the fields of business documents as Cosmos DB does."""
 
 from ..errors import Unstorable
-from ..markers.marker import MARKER_PREFIX
 from ..markers.tombstones import is_tombstone
 from ..storage.partition_key import MAX_EXACT_INTEGER, field_at
 from ..storage.store import Body, Where
-from .ids import OUTBOX_PREFIX, is_reserved
+from .ids import is_reserved
 
 MAX_FOUND = 1000
 """The maximum number of documents that one `find` returns. They all stay in memory until the commit."""
 _MAX_FIELDS = 10
-LIBRARY_PREFIXES = (MARKER_PREFIX, OUTBOX_PREFIX)
 LIBRARY_TYPES = ("version", "line")
 """The `type` values of the library's own documents.
 

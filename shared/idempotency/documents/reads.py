@@ -4,7 +4,7 @@ from collections.abc import Mapping, Sequence
 from itertools import batched, count
 
 from ..errors import PreconditionFailed
-from ..storage.store import MOST_PLACES, Document, Store, Where, find, latest_bookmark, read_many
+from ..storage.store import MAX_DOCUMENTS_PER_READ, Document, Store, Where, find, latest_bookmark, read_many
 
 type ReadSet = Mapping[str, Document | None]
 """Documents by id. An absent one is None."""
@@ -82,7 +82,7 @@ class Reads:
         if len(unknown) == 1:
             await self.load(unknown[0])  # a point read is cheaper than a query
         else:
-            for some in batched(unknown, MOST_PLACES):
+            for some in batched(unknown, MAX_DOCUMENTS_PER_READ):
                 self._add({**dict.fromkeys(some), **await self.peek(some, self._bookmark)})
 
     async def load_matching(self, where: Where, limit: int) -> list[Document]:
@@ -148,7 +148,7 @@ class Reads:
             await self._read_again(bookmark)
 
     async def _read_again(self, bookmark: str | None) -> None:
-        for ids in batched(list(self.documents), MOST_PLACES):
+        for ids in batched(list(self.documents), MAX_DOCUMENTS_PER_READ):
             current = await self.peek(ids, bookmark)
             # The next run must see the writes of the group, which are committed after this request.
             snapshot = {} if self._uncommitted else {id: current.get(id) for id in ids}

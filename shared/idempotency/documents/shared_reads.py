@@ -6,7 +6,7 @@ from collections.abc import Mapping, Sequence
 from ..clock import failure_of
 from ..errors import TransientFailure
 from ..storage.store import (
-    MOST_PLACES,
+    MAX_DOCUMENTS_PER_READ,
     Document,
     Operation,
     Place,
@@ -43,7 +43,7 @@ class SharedReads:
         if bookmark or self._reads_separately:
             async with self._request_slots:
                 return await self._store.read(partition, id, bookmark=bookmark)
-        if self._request is None or len(self._queued) == MOST_PLACES:
+        if self._request is None or len(self._queued) == MAX_DOCUMENTS_PER_READ:
             self._queued = []
             self._request = asyncio.create_task(self._send(self._queued))
             self._request.add_done_callback(failure_of)

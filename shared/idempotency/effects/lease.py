@@ -13,7 +13,7 @@ from datetime import timedelta
 from typing import Any
 
 from ..clock import Clock, failure_of, until_done
-from ..errors import CommitConflict, Doubtful, Rejection, TransientFailure, ordinary
+from ..errors import CommitConflict, Doubtful, Rejection, TransientFailure, exit_as_error
 from ..identity.identified_message import IdentifiedMessage
 from ..markers.claims import Claim, EffectRecord
 from ..markers.placement import Placement, marker_in
@@ -43,7 +43,7 @@ async def _without_exit[R](call: Awaitable[R]) -> R:
     try:
         return await call
     except SystemExit as error:
-        raise ordinary(error) from error
+        raise exit_as_error(error) from error
 
 
 def _cause(timeout: float, blocked: float, is_overdue: bool) -> str:

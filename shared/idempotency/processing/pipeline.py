@@ -46,7 +46,7 @@ from functools import partial
 from ..config import ConsumerConfig
 from ..documents.shared_reads import SharedReads
 from ..effects.claiming import Claiming
-from ..errors import Doubtful, Rejection, Superseded, TransientFailure, Unresolved, ordinary
+from ..errors import Doubtful, Rejection, Superseded, TransientFailure, Unresolved, exit_as_error
 from ..hooks import OutboxStaged
 from ..identity.identification import Identifier
 from ..markers.check import Finding, MarkerCheck, NoOutcome
@@ -58,7 +58,7 @@ from ..retries.backoff import Backoff
 from ..state.conflicts import DocumentConflict, MarkerConflict, pause_after
 from ..state.delivery_state import DeliveryState, final_form
 from ..state.pending_message import PendingMessage, Stage
-from ..storage.store import MOST_PLACES, Store
+from ..storage.store import MAX_DOCUMENTS_PER_READ, Store
 from ..supervision.crashes import Crashed
 from ..supervision.time_limit import Deadlines
 from .groups import Groups
@@ -86,7 +86,7 @@ class Invocation[M]:
         else:
             await self._run_concurrently(partitions)
         for state in states:
-            if (message := self._messages.get(state)) and (state.bug or message.has_lost_thread):
+            if (message := self._messages.get(state)) and (state.unexpected_error or message.has_lost_thread):
                 del self._messages[state]  # the message has given up its claim, and restarts like a new delivery
 
     async def release_claims(self) -> None:
@@ -103,7 +103,7 @@ class Invocation[M]:
                 try:
                     identified = await identifier.identify(state)
                 except (Exception, SystemExit) as error:  # noqa: BLE001 - the error fails only this delivery
-                    state.fail(ordinary(error))
+                    state.fail(exit_as_error(error))
                     continue
                 config = identifier.config
                 claim = Claiming(config, identified) if config.effects else None
@@ -185,7 +185,7 @@ class Pipeline[M]:
     async def _read_markers(self, pending: Sequence[PendingMessage]) -> None:
         """Read the first message's marker, and in the same request the markers of the later messages."""
         first = pending[0]
-        unchecked = [each for each in pending[:MOST_PLACES] if each.stage is not Stage.READY]
+        unchecked = [each for each in pending[:MAX_DOCUMENTS_PER_READ] if each.stage is not Stage.READY]
         try:
             findings = await self._markers.check_many(unchecked) if len(unchecked) > 1 and not first.claim else {}
             for message, finding in findings.items():

@@ -3,7 +3,7 @@
 import asyncio
 from collections.abc import Sequence
 
-from ..errors import Rejection, Superseded, TransientFailure, ordinary
+from ..errors import Rejection, Superseded, TransientFailure, exit_as_error
 
 type ExceptionTypes = Sequence[type[Exception]]
 
@@ -31,7 +31,7 @@ def classify(error: Exception | SystemExit | asyncio.CancelledError, transient: 
         bug.__cause__ = error
         return bug.with_traceback(error.__traceback__)
     if isinstance(error, SystemExit):
-        return ordinary(error)
+        return exit_as_error(error)
     if isinstance(error, ExceptionGroup):
         return min((classify(each, transient) for each in error.exceptions), key=_finality)
     if isinstance(error, tuple(transient)) and not isinstance(error, TransientFailure | Rejection | Superseded):

@@ -148,7 +148,7 @@ class Situation:
     """Whether it failed again after a success that began after its first failure, or that `blamed_by_batch` counts."""
     may_probe: bool = False
     """Whether other messages of its invocation wait behind it, and can be tried out of turn."""
-    may_guess: bool = False
+    may_reject_unblamed: bool = False
     """Whether a message has succeeded since the last `REJECT_UNBLAMED` in this process. The first one needs no success,
     unless versions are strict."""
     rejected_before: bool = False
@@ -187,7 +187,8 @@ def decide(failing: Situation, holding: Holding) -> Action:
     | any        | is at fault, and has failed in `tries` invocations                        | reject  |
     | any        | has waited for `longest`                                                  | reject  |
     | any        | has raised an unexpected exception in `tries` invocations, or a known one | probe   |
-    | event hub  | has raised one content error in `tries` invocations, and `may_guess`      | reject  |
+    | event hub  | has raised one content error in `tries` invocations, and                  | reject  |
+    |            | `may_reject_unblamed` is set                                              |         |
     | any        | matches no other row                                                      | abandon |
 
     The rows for a busy queue apply to a strict version only after it has waited for a minute, or for two lock periods
@@ -228,7 +229,7 @@ def decide(failing: Situation, holding: Holding) -> Action:
     if failing.may_probe and (had_all_tries or repeats_known_fault):
         return Action.PROBE
     # The success that would blame the event may be in the next batch, which the host delivers only after this one.
-    if had_all_tries and failing.repeats >= holding.tries and failing.may_guess:
+    if had_all_tries and failing.repeats >= holding.tries and failing.may_reject_unblamed:
         return Action.REJECT_UNBLAMED
     return Action.ABANDON
 
@@ -245,14 +246,15 @@ def blamed_by_batch(batch: Sequence[DeliveryState], *, is_stream: bool, may_prob
     last_return = max(state.handler_ended_at for state in successes)
     blamed = set()
     for state in batch[: batch.index(successes[-1])]:
-        if state.bug and (is_content_error(state.bug) or state.handler_ended_at <= last_return):
+        error = state.unexpected_error
+        if error and (is_content_error(error) or state.handler_ended_at <= last_return):
             blamed.add(state)
-    unblamed = {state for state in batch if state.cause.bug and state.cause not in blamed}
+    unblamed = {state for state in batch if state.cause.unexpected_error and state.cause not in blamed}
     if not may_probe:  # Otherwise the waiting events count as failures, because a probe gives better evidence.
-        unblamed = {state for state in unblamed if state.bug}
+        unblamed = {state for state in unblamed if state.unexpected_error}
     if not is_stream or len(unblamed) > FEW_FAILURES:
         return blamed
-    return blamed | {state for state in unblamed if not _is_network_error(state.cause.bug)}
+    return blamed | {state for state in unblamed if not _is_network_error(state.cause.unexpected_error)}
 
 
 def _is_network_error(error: Exception | None) -> bool:

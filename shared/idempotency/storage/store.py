@@ -18,7 +18,7 @@ type Where = Mapping[str, str | int | float | bool | None]
 
 type Place = tuple[str, str]
 """The partition and id of a document."""
-MOST_PLACES = 100
+MAX_DOCUMENTS_PER_READ = 100
 """The maximum number of documents that one request reads."""
 MAX_OPERATIONS = 100
 """Both Cosmos DB and Table storage accept this many operations in a batch."""

@@ -35,7 +35,7 @@ from ...idempotency.effects.stored_claims import StoredClaim
 from ...idempotency.errors import Unwanted
 from ...idempotency.identity.identification import partition_of
 from ...idempotency.identity.named import named_partition
-from ...idempotency.storage.store import MOST_PLACES, read_across, read_many
+from ...idempotency.storage.store import MAX_DOCUMENTS_PER_READ, read_across, read_many
 from ...transports.consuming import Consumes
 from ..stuck_work.pending import WHY
 from .causes import cause_of
@@ -200,7 +200,7 @@ class _ReadOnlyStore:
         documents: dict[Place, Document | None] = {
             (partition, id): None for partition, id in places if partition and id
         }
-        for some in batched(list(documents), MOST_PLACES):
+        for some in batched(list(documents), MAX_DOCUMENTS_PER_READ):
             documents |= await read_across(consumer.store, some)
         return cls(consumer.store, documents)
 

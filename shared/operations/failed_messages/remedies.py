@@ -29,7 +29,7 @@ from ...idempotency import (
 from ...idempotency.errors import Unwanted
 from ...idempotency.identity.identification import partition_of
 from ...idempotency.markers.placement import marker_in
-from ...idempotency.storage.store import MOST_PLACES, read_across
+from ...idempotency.storage.store import MAX_DOCUMENTS_PER_READ, read_across
 from ..environment.services import Services
 from ..errors import InvalidRequest, ServiceUnavailable, gather
 from ..history.marker_events import result_of
@@ -380,7 +380,7 @@ async def _markers(consumer: IdempotentConsumer[Any], messages: Sequence[Sequenc
     ]
     known = {(partition, id) for message in places for partition, id in message if partition and id}
     documents: dict[Place, Document] = {}
-    for some in batched(sorted(known), MOST_PLACES):
+    for some in batched(sorted(known), MAX_DOCUMENTS_PER_READ):
         documents |= await read_across(consumer.store, some)
     markers: dict[tuple[str | None, str | None], _Found] = {}
     for (partition, id), document in documents.items():
