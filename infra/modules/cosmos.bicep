@@ -135,7 +135,7 @@ resource deleteLock 'Microsoft.Authorization/locks@2020-05-01' = if (lock) {
   name: 'kept'
   properties: {
     level: 'CanNotDelete'
-    notes: 'Markers and business documents: what is deleted here was never processed.'
+    notes: 'Deleting this account deletes the documents, and messages can be processed again.'
   }
 }
 
