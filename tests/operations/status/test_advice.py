@@ -68,7 +68,9 @@ async def test_a_message_whose_id_the_code_now_finds_is_resubmitted_unchanged(ho
 
 
 async def test_a_group_is_not_resubmitted_beyond_retention(hotel, monkeypatch):
-    monkeypatch.setattr("shared.operations.failed_messages.remedies.retention_of", lambda _: timedelta(microseconds=1))
+    monkeypatch.setattr(
+        "shared.operations.failed_messages.remedies.commands.retention_of", lambda _: timedelta(microseconds=1)
+    )
     await dead_letter(hotel, "Refused", *bookings(1, 1))
     assert await commands(hotel) == [(2, "show bookings:1 --body")]
     assert "--beyond-retention" not in (await hotel.cli("status")).out

@@ -1,0 +1,71 @@
+"""Advises on a message from the external calls that its marker records."""
+
+from collections.abc import Sequence
+from contextlib import suppress
+from dataclasses import replace
+from itertools import batched
+from typing import Any
+
+from ....idempotency import (
+    Delivery,
+    Document,
+    IdempotentConsumer,
+    IdentityMismatch,
+    Marker,
+    Place,
+    Reason,
+    TransientFailure,
+)
+from ....idempotency.identity.identification import partition_of
+from ....idempotency.markers.placement import marker_in
+from ....idempotency.storage.store import MAX_DOCUMENTS_PER_READ, read_across
+from ...stuck_work.pending import WHY, Step
+from ..identification import marker_id_of
+from ..model import FailedMessage
+from .table import PROCESSED, REMEDIES, RESOLVED, WAIT_FOR_OPERATOR
+
+type Found = tuple[str, Marker]
+"""A partition, and the marker that it holds."""
+
+
+def remedy_for_calls(message: FailedMessage, partition: str, marker: Marker) -> Step | None:
+    """Advise from the present state of a message's external calls, which may have changed since it was rejected."""
+    claim, waited = marker.claim, message.reason in WAIT_FOR_OPERATOR
+    present = RESOLVED if message.reason == Reason.UNCERTAIN else "The refusal has been lifted."
+    if claim is None:
+        return replace(PROCESSED, present="A later copy was processed.") if waited else None
+    if claim.refusal and claim.closed:
+        return Step("An operator has closed its external calls.", ("discard",), present="The calls are closed.")
+    if claim.refusal and not claim.is_final:
+        return Step(REMEDIES[claim.refusal.reason].advice, ("effects", "list"))
+    if claim.refusal or (claim.closed and any(each.refusal for each in marker.effects.values())):
+        advice = "The provider's refusal is stored. Remove its cause and lift it, so that the call is made again."
+        return Step(advice, ("effects", "lift", f"{marker.key}:{partition}", *WHY), takes_many=True)
+    if waited or (message.reason == Reason.REFUSED and not claim.closed):
+        return Step("Resubmit now. Completed calls are not repeated.", ("resubmit",), present=present)
+    return None
+
+
+async def read_markers(consumer: IdempotentConsumer[Any], messages: Sequence[Sequence[Delivery]]) -> list[Found | None]:
+    """Read each message's marker. A message is given as the deliveries that it contains."""
+    places = [
+        [(partition_of(consumer, each), marker_id_of(consumer, each)) for each in message] for message in messages
+    ]
+    known = {(partition, id) for message in places for partition, id in message if partition and id}
+    documents: dict[Place, Document] = {}
+    for some in batched(sorted(known), MAX_DOCUMENTS_PER_READ):
+        documents |= await read_across(consumer.store, some)
+    markers: dict[tuple[str | None, str | None], Found] = {}
+    for (partition, id), document in documents.items():
+        with suppress(IdentityMismatch, TransientFailure):
+            marker = marker_in(document)
+            if marker and marker.consumer == consumer.name:
+                markers[partition, id] = partition, marker
+
+    def relevant(found: Sequence[Found | None]) -> Found | None:
+        """If the message is a batch, one committed event says nothing about the others."""
+        if len(found) == 1:
+            return found[0]
+        return next((each for each in found if each and each[1].claim), None)
+
+    return [relevant([markers.get(place) for place in message]) for message in places]

@@ -1,0 +1,82 @@
+"""Turns advice into a whole command for one message, and puts a check before a command that could double work."""
+
+from dataclasses import replace
+from datetime import UTC, datetime
+
+from ....app import Declared
+from ....idempotency import (
+    Marker,
+)
+from ...history.marker_events import result_of
+from ...stuck_work.pending import IRREVERSIBLE, WHY, Step, saving_body
+from ...text import age, moment
+from ..model import FailedMessage, FailedMessages
+from ..prediction import retention_of
+from .table import READ
+
+_OUT_OF_ORDER = (
+    "Later messages of its session may have been processed. Check in the session's history that it can still be "
+    "applied, and discard it if not."
+)
+_EDITED_BEFORE = (
+    "An earlier resubmission may have applied it with another body or id, so a second one could apply it twice. "
+    "Discard it."
+)
+_NOT_APPLIED = "Only if that resubmission had no edits, or a restore has undone it:"
+
+
+def completed(remedy: Step, source: FailedMessages, message: FailedMessage, declared: Declared | None = None) -> Step:
+    """Turn a remedy, in the form of those in `REMEDIES`, into a whole command for this message.
+
+    A step of the `effects` command is whole already.
+    """
+    advice, (action, *options) = remedy.advice, remedy.arguments
+    otherwise = remedy.otherwise and completed(remedy.otherwise, source, message, declared)
+    if action == "effects":
+        return replace(remedy, otherwise=otherwise)
+    if action == "show":
+        return replace(remedy, arguments=(source.command, action, message.name, *options), otherwise=otherwise)
+    takes_many = action == "resubmit" and not options
+    if declared and action == "resubmit":
+        retention = retention_of(declared.consumer)
+        if message.gap:
+            advice += f" {_OUT_OF_ORDER}"
+            takes_many = False
+        if retention and message.since + retention <= datetime.now(UTC):
+            advice = advice.removesuffix(f" {IRREVERSIBLE}")
+            advice += f" If it was processed before its marker expired, it is applied twice. {IRREVERSIBLE}"
+            options.insert(0, "--beyond-retention")
+            takes_many = False
+        if declared.consumer.name != message.consumer:
+            options += ["--to", declared.consumer.name]
+    return replace(
+        remedy,
+        advice=advice,
+        arguments=(source.command, action, message.name, *options, *WHY),
+        otherwise=otherwise,
+        preparation=saving_body(source.command, message.name) if "--body" in options else remedy.preparation,
+        takes_many=takes_many,
+    )
+
+
+def after_edit(step: Step, source: FailedMessages, message: FailedMessage) -> Step:
+    otherwise = replace(step, advice=f"{_NOT_APPLIED} {step.advice}", otherwise=None, takes_many=False)
+    return Step(_EDITED_BEFORE, (source.command, "discard", message.name, *WHY), otherwise)
+
+
+def after_comparing(renaming: Step, first: Marker | None, source: FailedMessages, message: FailedMessage) -> Step:
+    """A new id doubles a copy, and discarding loses a different message. So the operator first reads the message."""
+    discard = Step(
+        "If it is a copy, such as a retry with a new timestamp, discard it. To accept such copies, exclude the field "
+        "that differs from the fingerprint.",
+        (source.command, "discard", message.name, *WHY),
+    )
+    comparing = Step("Find out whether it is a copy of the message that first used its id.", READ)
+    step = replace(completed(comparing, source, message), otherwise=replace(renaming, otherwise=discard))
+    if first is None:
+        return step
+    at, result = first.processed_at, result_of(first)
+    verb, is_later = "started" if first.claim else "processed", message.since > at
+    facts = f"A message with this id was {verb} at {moment(at)[:19]} UTC" + (f", with {result}." if result else ".")
+    facts += f" This one {'was parked' if message.failed_at else 'arrived'} {age(at, message.since)} later." * is_later
+    return replace(step, facts=facts)

@@ -1,0 +1,111 @@
+"""Advises on a message that was rejected for its body, id or type."""
+
+from collections.abc import Sequence
+from dataclasses import replace
+from operator import attrgetter
+
+from ....app import Declared
+from ....idempotency import (
+    Delivery,
+    IdempotentConsumer,
+    LatestStateConsumer,
+    Malformed,
+    Reason,
+)
+from ....idempotency.errors import Unwanted
+from ....idempotency.identity.identification import partition_of
+from ...stuck_work.pending import Step
+from ..edits import identity_options, options_for
+from ..identification import deliveries_of, key_of
+from ..prediction import Advice, Prediction
+from .table import (
+    ACCEPTED,
+    BODY,
+    DISCARD,
+    FRESH_ID,
+    PROCESSED,
+    REMEDIES,
+    SAVE,
+)
+
+_MISSING_VALUE = "Ask the producer for the missing id or partition. Copies of one message must get the same id."
+_IGNORED = Step("This code ignores the type. Resubmitting only clears the list.", ("resubmit",))
+_BY_HANDLER = Step("If the handler itself raised the error, correct the body.", ("resubmit", *BODY))
+
+
+def remedy_for_content(
+    declared: Declared, reason: str, delivery: Delivery | None, prediction: Prediction | None
+) -> Step | None:
+    """Advise from what today's code makes of the message, which may have changed since it was rejected."""
+    if prediction and prediction.advice is Advice.SEND:
+        return replace(ACCEPTED, otherwise=_BY_HANDLER if reason == Reason.MALFORMED else None)
+    if prediction and prediction.advice is Advice.DONE:
+        return _IGNORED if prediction.is_ignored else PROCESSED
+    if delivery is None:
+        return None
+    if reason == Reason.MALFORMED:
+        return _routing_remedy(declared, delivery)
+    if reason not in (Reason.NO_STABLE_KEY, Reason.FINGERPRINT_MISMATCH):
+        return None
+    options = _key_options(declared, delivery, reason)
+    if not options:
+        return Step("Its id cannot be edited. Ask the producer to send it again.", SAVE, DISCARD)
+    repair = ("resubmit", *options)
+    if reason == Reason.FINGERPRINT_MISMATCH:
+        return replace(REMEDIES[reason], arguments=repair)
+    if "--new-id" in options:
+        return replace(REMEDIES[reason], otherwise=replace(FRESH_ID, arguments=repair))
+    return Step(_MISSING_VALUE, repair)
+
+
+def _routing_remedy(declared: Declared, message: Delivery) -> Step | None:
+    """Advise on a `Malformed` message that no handler takes. Returns None if its content is at fault."""
+    consumer = declared.consumer
+    if not isinstance(consumer, IdempotentConsumer | LatestStateConsumer) or not (routing := consumer.routing):
+        return None
+    for delivery in deliveries_of(declared, message):
+        if delivery.rejection:
+            return None
+        try:
+            kind = routing.type_of(delivery)
+            try:
+                chosen = consumer.for_delivery(delivery)
+            except Malformed:
+                options = options_for(declared, message, routing.subject_from or attrgetter("subject"))
+                return _type_remedy(kind, options)
+            chosen.parse(delivery)
+        except Unwanted:
+            continue
+        except Exception:  # noqa: BLE001 - the app's parser or selector may raise anything
+            return None
+    return None
+
+
+def _type_remedy(kind: str | None, options: Sequence[str]) -> Step:
+    """`options` are those of `resubmit` that change the type. There are none if it is in an HTTP header."""
+    problem = "If the type is wrong," if kind else "It has no type, so"
+    if options:
+        repair = Step(f"{problem} fix the producer, and set the type.", ("resubmit", *options))
+    else:
+        repair = Step(f"{problem} ask the producer to send it again. Its type cannot be edited.", SAVE, DISCARD)
+    if not kind:
+        return repair
+    return Step("Add a handler for the type, or add the type to ignore=, and deploy.", ("resubmit",), repair)
+
+
+def _key_options(declared: Declared, message: Delivery, reason: str) -> tuple[str, ...]:
+    """Return the `resubmit` options that fix a message's missing or conflicting deduplication key.
+
+    The reason `NoStableKey` is also used for a missing partition key value or entity id, which need other options.
+    """
+    consumer = declared.consumer
+    if not isinstance(consumer, IdempotentConsumer):
+        return BODY
+    if reason != Reason.NO_STABLE_KEY:
+        return identity_options(declared, message)
+    deliveries = deliveries_of(declared, message)
+    lookups = ((key_of, consumer.identity), (partition_of, consumer.partition))
+    failing = [function for find, function in lookups if not all(find(consumer, each) for each in deliveries)]
+    options = [word for function in failing for word in options_for(declared, message, function)]
+    pairs = dict.fromkeys(zip(options[::2], options[1::2], strict=True))
+    return tuple(word for pair in pairs for word in pair) if failing else BODY

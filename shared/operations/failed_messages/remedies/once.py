@@ -1,0 +1,81 @@
+"""Advises on a message that a `once` function has parked."""
+
+from collections.abc import Mapping, Sequence
+from contextlib import aclosing
+from dataclasses import replace
+
+from ....idempotency import (
+    Marker,
+    Reason,
+)
+from ...environment.services import Services
+from ...errors import gather
+from ...stuck_work import once_keys
+from ...stuck_work.pending import IRREVERSIBLE, WHY, Step
+from .. import once_queues, once_resubmission
+from ..model import FailedMessage, FailedMessages, OpenMessage
+from .commands import after_comparing, completed
+from .table import (
+    ACCEPTED,
+    BODY,
+    DEPEND_ON_CODE,
+    DEPEND_ON_MARKER,
+    DISCARD,
+    OTHER,
+    PROCESSED,
+    READ,
+    REMEDIES,
+    RESOLVED,
+    WAIT_FOR_OPERATOR,
+)
+
+_ONCE_REMEDIES: Mapping[str, Step] = {
+    Reason.NO_STABLE_KEY: Step("Add the id to the body, or correct identity=.", ("resubmit", *BODY)),
+    Reason.FINGERPRINT_MISMATCH: Step(REMEDIES[Reason.FINGERPRINT_MISMATCH].advice, ("resubmit", *BODY)),
+    Reason.MALFORMED: Step("Correct the body, or correct fingerprint=.", ("resubmit", *BODY)),
+}
+
+
+async def once_steps(services: Services, source: FailedMessages, messages: Sequence[FailedMessage]) -> list[Step]:
+    steps = {each.name: completed(OTHER, source, each) for each in messages}
+    async with aclosing(source.open(messages, lock=False)) as batches:
+        async for batch in batches:
+            found = await gather(_once_step(services, source, each) for each in batch)
+            steps |= {each.failed.name: step for each, step in zip(batch, found, strict=True)}
+    return list(steps.values())
+
+
+async def _once_step(services: Services, source: FailedMessages, opened: OpenMessage) -> Step:
+    message, key = opened.failed, once_keys.key_of(opened)
+    depends_on_key = message.reason in (Reason.UNACCOUNTED, *DEPEND_ON_MARKER)
+    found = await once_keys.marker_of(services, message.consumer, key) if key and depends_on_key else None
+    marker = found[1] if found else None
+    step = completed(_once_remedy(services, opened, marker), source, message)
+    if marker and message.reason == Reason.FINGERPRINT_MISMATCH and step.arguments[1] == "resubmit":
+        return after_comparing(step, marker, source, message)
+    return step
+
+
+def _once_remedy(services: Services, opened: OpenMessage, marker: Marker | None) -> Step:
+    """Advise on a message that a `once` function has parked, from the present state of its key."""
+    message, reason = opened.failed, opened.failed.reason
+    is_free = marker is None and reason in (*WAIT_FOR_OPERATOR, Reason.FINGERPRINT_MISMATCH)
+    present = RESOLVED if reason == Reason.UNCERTAIN else ""
+    if marker and reason in WAIT_FOR_OPERATOR:
+        if marker.claim and marker.claim.refusal:
+            return Step("The key is stopped. Resolve that first.", ("effects", "list"))
+        if not marker.claim and reason == Reason.UNCERTAIN:
+            return replace(PROCESSED, present=present)
+        if not marker.claim:
+            free = ("effects", "resolve", marker.key, message.consumer, "--not-done", "--correct", *WHY)
+            discard = Step("If the output was written, discard the copy.", ("discard",))
+            advice = f"If the output is missing, free the key, so that the whole function runs again. {IRREVERSIBLE}"
+            freeing = Step(advice, free, discard, takes_many=True)
+            return Step("Find out whether the function's output was written.", READ, freeing)
+    if not once_resubmission.has_queue(services, message.consumer):
+        return replace(once_resubmission.by_hand(services, opened), otherwise=DISCARD, present=present)
+    if is_free:
+        return Step("The key is free now, so the function will run.", ("resubmit",), present=present)
+    if reason in DEPEND_ON_CODE and once_queues.accepts(services, message.consumer, opened.delivery):
+        return ACCEPTED
+    return _ONCE_REMEDIES.get(reason, OTHER)

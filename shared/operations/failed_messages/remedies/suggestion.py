@@ -1,0 +1,140 @@
+"""Reads the present state of failed messages, and chooses the advice for each."""
+
+from collections import defaultdict
+from collections.abc import Iterable, Sequence
+from contextlib import aclosing, suppress
+from dataclasses import dataclass, replace
+
+from ....app import Declared, Service
+from ....app.declarations import default_name
+from ....idempotency import (
+    Delivery,
+    IdempotentConsumer,
+    LatestStateConsumer,
+    Reason,
+)
+from ...environment.services import Services
+from ...errors import InvalidRequest, ServiceUnavailable
+from ...stuck_work.pending import Step
+from .. import once_dead_letters, once_queues
+from ..identification import deliveries_of
+from ..model import FailedMessage, FailedMessages
+from ..prediction import Prediction, predict
+from .calls import Found, read_markers, remedy_for_calls
+from .commands import after_comparing, after_edit, completed
+from .content import remedy_for_content
+from .once import once_steps
+from .table import (
+    DEPEND_ON_CODE,
+    DEPEND_ON_MARKER,
+    DISCARD,
+    OTHER,
+    READ,
+    REMEDIES,
+)
+
+_MAY_HAVE_EXPIRED = "Its marker may have expired. Check in its documents whether it was processed."
+
+
+@dataclass(frozen=True, slots=True)
+class _Case:
+    """A failed message and its present state. A field is None if it is unknown, or the advice does not depend on it."""
+
+    message: FailedMessage
+    delivery: Delivery | None = None
+    found: Found | None = None
+    prediction: Prediction | None = None
+
+
+async def next_step(services: Services, source: FailedMessages, message: FailedMessage) -> Step:
+    """Suggest a command for this message."""
+    [step] = await _steps_for_alike(services, source, [message])
+    return step
+
+
+async def next_steps(services: Services, source: FailedMessages, messages: Iterable[FailedMessage]) -> dict[str, Step]:
+    """Suggest a command for each message, by its name. A queue is read at most once for each failure reason."""
+    batches: dict[tuple[str, str, str], list[FailedMessage]] = defaultdict(list)
+    for message in messages:
+        batches[message.consumer, message.source, message.reason].append(message)
+    steps: dict[str, Step] = {}
+    for alike in batches.values():
+        found = await _steps_for_alike(services, source, alike)
+        steps |= {message.name: step for message, step in zip(alike, found, strict=True)}
+    return steps
+
+
+async def _steps_for_alike(services: Services, source: FailedMessages, messages: Sequence[FailedMessage]) -> list[Step]:
+    """Suggest a command for each of these messages, which have the same consumer, source and reason."""
+    first = messages[0]
+    if source.command == "dead-letters" and (queue := once_queues.by_name(services).get(first.consumer)):
+        return [once_dead_letters.next_step(queue, each) for each in messages]
+    if first.consumer in services.runtime.declarations.once:
+        return await once_steps(services, source, messages)
+    declared = services.consumers.get(first.consumer) or _successor(services, source, first)
+    if declared is None:
+        advice = f"This app has no consumer {first.consumer}. Restore it, deploy, and resubmit."
+        successor = Step("If another consumer has taken its place, name it.", ("resubmit", "--to", "CONSUMER"), DISCARD)
+        remedy = Step(advice, ("resubmit",), successor if services.consumers else DISCARD)
+        steps = [(completed(remedy, source, each), each) for each in messages]
+        return [after_edit(step, source, each) if each.was_edited else step for step, each in steps]
+    cases = await _examine(services, source, declared, messages)
+    return [_step_for(source, declared, case) for case in cases]
+
+
+async def _examine(
+    services: Services, source: FailedMessages, declared: Declared, messages: Sequence[FailedMessage]
+) -> list[_Case]:
+    """Read what the advice depends on. It is only advice, so a failure of the database is ignored."""
+    consumer, reason = declared.consumer, messages[0].reason
+    needs_prediction = isinstance(consumer, IdempotentConsumer | LatestStateConsumer) and reason in DEPEND_ON_CODE
+    needs_marker = isinstance(consumer, IdempotentConsumer) and bool(consumer.effects or reason in DEPEND_ON_MARKER)
+    cases = {each.name: _Case(each) for each in messages}
+    if not (needs_prediction or needs_marker):
+        return list(cases.values())
+    async with aclosing(source.open(messages, lock=False)) as batches:
+        async for batch in batches:
+            deliveries = [deliveries_of(declared, each.delivery) for each in batch]
+            markers: Sequence[Found | None] = [None] * len(batch)
+            predictions: Sequence[Prediction | None] = [None] * len(batch)
+            with suppress(InvalidRequest, ServiceUnavailable):
+                async with services.calling(Service.COSMOS):
+                    if needs_marker and isinstance(consumer, IdempotentConsumer):
+                        markers = await read_markers(consumer, deliveries)
+                    if needs_prediction:
+                        predictions = await predict(consumer, deliveries, beyond_retention=True)
+            for opened, found, prediction in zip(batch, markers, predictions, strict=True):
+                name = opened.failed.name
+                cases[name] = _Case(cases[name].message, opened.delivery, found, prediction)
+    return list(cases.values())
+
+
+def _step_for(source: FailedMessages, declared: Declared, case: _Case) -> Step:
+    message, is_mismatch = case.message, case.message.reason == Reason.FINGERPRINT_MISMATCH
+    remedy = remedy_for_calls(message, *case.found) if case.found and not is_mismatch else None
+    remedy = (
+        remedy
+        or remedy_for_content(declared, message.reason, case.delivery, case.prediction)
+        or REMEDIES.get(message.reason, OTHER)
+    )
+    step = completed(remedy, source, message, declared)
+    if message.was_edited and step.arguments[1] not in ("discard", "show"):
+        return after_edit(step, source, message)
+    if is_mismatch and step.arguments[1] == "resubmit":
+        return after_comparing(step, case.found[1] if case.found else None, source, message)
+    if "--beyond-retention" in step.arguments:
+        return replace(completed(Step(_MAY_HAVE_EXPIRED, READ), source, message), otherwise=step, present=step.present)
+    return step
+
+
+def _successor(services: Services, source: FailedMessages, message: FailedMessage) -> Declared | None:
+    """Guess which consumer should now handle a rejected message whose original consumer was removed or renamed.
+
+    Returns the consumer that names the message's entity in `renamed_from`, or else the one that now serves the event's
+    HTTP route. Another reader of its hub is no successor: its own marker would clear an event whose work was not done.
+    """
+    for name, each in services.runtime.declarations.consumers.items():
+        if "renamed_from" in each.options and default_name(each.key_source, each.group) == message.consumer.lstrip("/"):
+            return services.consumers[name]
+    readers = [each for each in services.consumers.values() if message.source == f"http/{getattr(each, 'route', None)}"]
+    return readers[0] if source.command == "parked" and len(readers) == 1 else None
