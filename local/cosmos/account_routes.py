@@ -34,7 +34,6 @@ _ACCOUNT: Document = {
     "enableMultipleWriteLocations": False,
     "enablePerPartitionFailoverBehavior": False,
     "userReplicationPolicy": {"asyncReplication": False, "minReplicaSetSize": 3, "maxReplicasetSize": 4},
-    "userConsistencyPolicy": {"defaultConsistencyLevel": "Session"},
     "systemReplicationPolicy": {"minReplicaSetSize": 3, "maxReplicasetSize": 4},
     "readPolicy": {"primaryReadCoefficient": 1, "secondaryReadCoefficient": 1},
     "queryEngineConfiguration": compact(_QUERY_ENGINE),
@@ -55,10 +54,12 @@ class AccountRoutes:
         self._catalog = store.catalog
         self._offers = store.offers
 
-    def account(self, exchange: Exchange) -> Reply:
+    def account(self, exchange: Exchange, consistency: str) -> Reply:
         # The endpoint that the client itself used is the one it can reach.
         here = [{"name": REGION, "databaseAccountEndpoint": exchange.base_url}]
-        return Reply(200, compact({**_ACCOUNT, "writableLocations": here, "readableLocations": here}))
+        locations = {"writableLocations": here, "readableLocations": here}
+        policy = {"defaultConsistencyLevel": consistency}
+        return Reply(200, compact({**_ACCOUNT, **locations, "userConsistencyPolicy": policy}))
 
     # Databases
 

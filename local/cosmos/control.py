@@ -11,7 +11,7 @@ from .clock import Clock
 from .faults import Fault, Faults
 from .holds import Holds
 from .journal import Journal
-from .replica import Replica
+from .replica import ACCOUNT_LEVELS, Replica
 
 PREFIX = "/_local"
 # Method and path, what they take and do: `GET /_local` answers it, and GET wherever only POST does something.
@@ -26,6 +26,7 @@ ENDPOINTS = {
         ' "every": n strikes only each nth request, such as a later page of a query'
     ),
     f"POST {PREFIX}/replica": '{"paused": true}: reads miss later writes unless their session token covers them',
+    f"POST {PREFIX}/consistency": '{"level": "Strong"} or "Session": the default level; Strong reads are never stale',
     f"GET {PREFIX}/holds": "the requests that a fault holds",
     f"POST {PREFIX}/holds/release": '{"n": number of a held request}, or {} for all: they go on',
 }
@@ -52,6 +53,7 @@ class Control:
             web.post(f"{PREFIX}/faults", _said(self._add_fault)),
             web.delete(f"{PREFIX}/faults", self._clear_faults),
             web.post(f"{PREFIX}/replica", _said(self._pause_replica)),
+            web.post(f"{PREFIX}/consistency", _said(self._set_consistency)),
             web.get(f"{PREFIX}/holds", self._waiting),
             web.post(f"{PREFIX}/holds/release", _said(self._release)),
         ]
@@ -68,6 +70,13 @@ class Control:
             raise TypeError("'paused' is true or false")
         (self._replica.pause if paused else self._replica.resume)()
         return {"paused": paused}
+
+    async def _set_consistency(self, body: Any) -> dict[str, Any]:
+        level = body["level"]
+        if level not in ACCOUNT_LEVELS:
+            raise ValueError(f"'level' is {' or '.join(ACCOUNT_LEVELS)}")
+        self._replica.consistency = level
+        return {"level": level}
 
     async def _requests(self, request: web.Request) -> web.Response:
         query = request.query

@@ -3,6 +3,8 @@
 import asyncio
 import time
 import uuid
+from collections.abc import Iterator
+from contextlib import contextmanager
 
 from aiohttp import web
 
@@ -101,7 +103,7 @@ class Gateway:
     def _route(self, exchange: Exchange) -> Reply:
         match exchange.segments:
             case []:
-                return self._account.account(exchange)
+                return self._account.account(exchange, self._replica.consistency)
             case ["offers"]:
                 return self._account.offers(exchange)
             case ["offers", _]:
@@ -127,7 +129,8 @@ class Gateway:
             case ["docs"], "Create" | "Upsert":
                 return self._items.create(exchange, container)
             case ["docs"], "Query":
-                return QueryRoutes(self._replica.serving(exchange, container)).query(exchange, container)
+                with self._reading(exchange, container) as store:
+                    return QueryRoutes(store).query(exchange, container)
             case ["docs"], "QueryPlan":
                 return self._queries.plan(exchange, container)
             case ["docs"], "ReadFeed":
@@ -135,12 +138,22 @@ class Gateway:
             case ["docs"], "ChangeFeed":
                 return self._feeds.changes(exchange, container)
             case ["docs", _], "Read":
-                return ItemRoutes(self._replica.serving(exchange, container)).item(exchange, container)
+                with self._reading(exchange, container) as store:
+                    return ItemRoutes(store).item(exchange, container)
             case ["docs", _], _:
                 return self._items.item(exchange, container)
             case ["operations", "partitionkeydelete"], _:
                 return self._items.delete_partition(exchange, container)
         raise not_supported(f"{exchange.method} of '{'/'.join(rest)}' in a container")
+
+    @contextmanager
+    def _reading(self, exchange: Exchange, container: Container) -> Iterator[Store]:
+        """Yield the copy of the data that serves a read, and charge for each replica that the read asks."""
+        try:
+            yield self._replica.serving(exchange, container)
+        finally:
+            if self._replica.needs_quorum(exchange):
+                exchange.charge *= 2
 
     def _container(self, exchange: Exchange, database: str, name: str) -> Container:
         container = self._store.catalog.owning_container(database, name)

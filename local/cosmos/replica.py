@@ -1,4 +1,4 @@
-"""A replica that lags on demand, as far as Session consistency allows ("Consistency levels in Azure Cosmos DB")."""
+"""A replica that lags on demand, as far as the consistency level allows ("Consistency levels in Azure Cosmos DB")."""
 
 import sqlite3
 
@@ -9,6 +9,8 @@ from .exchange import Exchange
 from .item_routes import check_session
 from .store import Store
 
+ACCOUNT_LEVELS = ("Session", "Strong")
+
 
 class Replica:
     """While paused, it serves every read and query whose session token does not ask for a later write."""
@@ -17,6 +19,8 @@ class Replica:
         self._primary = primary
         self._clock = clock
         self._snapshot: tuple[sqlite3.Connection, Store] | None = None
+        self.consistency = "Session"
+        """The account's default consistency level, one of `ACCOUNT_LEVELS`."""
 
     def pause(self) -> None:
         """Catch up, then stop replicating."""
@@ -30,9 +34,14 @@ class Replica:
             self._snapshot[0].close()
         self._snapshot = None
 
+    def needs_quorum(self, exchange: Exchange) -> bool:
+        """Whether the read's level makes it ask two replicas. A request's own level replaces the account's."""
+        level = exchange.headers.get("x-ms-consistency-level", self.consistency)
+        return level in ("Strong", "BoundedStaleness")
+
     def serving(self, exchange: Exchange, container: Container) -> Store:
         """The copy of the data that responds to a read."""
-        if self._snapshot is None or exchange.headers.get("x-ms-consistency-level") in ("Strong", "BoundedStaleness"):
+        if self._snapshot is None or self.needs_quorum(exchange):
             return self._primary
         _, stale = self._snapshot
         if all(known.rid != container.rid for known in stale.catalog.containers()):

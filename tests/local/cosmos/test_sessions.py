@@ -1,5 +1,6 @@
 """Session consistency: a client never reads from before what it has seen."""
 
+import aiohttp
 import pytest
 from azure.cosmos import PartitionKey
 from azure.cosmos.aio import ContainerProxy, CosmosClient
@@ -53,3 +54,33 @@ async def test_each_range_has_its_own_log(client: CosmosClient, cosmos: Cosmos) 
     assert len(writes) == 5
     assert sum(writes) == 20
     assert max(writes) < 20
+
+
+@pytest.mark.parametrize(
+    ("account", "requested", "is_current", "charge"),
+    [("Session", None, False, 1), ("Strong", None, True, 2), ("Strong", "Eventual", False, 1)],
+)
+async def test_a_strong_read_ignores_a_paused_replica_and_costs_double(
+    cosmos: Cosmos, orders: ContainerProxy, account: str, requested: str | None, is_current: bool, charge: int
+) -> None:
+    await orders.create_item(document("a"))
+    cosmos.replica.pause()
+    await orders.create_item(document("b"))
+    async with aiohttp.request("POST", f"{cosmos.endpoint}_local/consistency", json={"level": account}) as response:
+        assert response.status == 200
+
+    async with CosmosClient(cosmos.endpoint, cosmos.key, consistency_level=requested) as client:
+        reader = client.get_database_client("retail").get_container_client("orders")
+        properties = await reader.client_connection.GetDatabaseAccount()
+        found = [item["id"] async for item in reader.query_items("SELECT * FROM c", partition_key=ORDER)]
+        first = await reader.read_item("a", ORDER)
+        second = await outcome(reader.read_item("b", ORDER))
+    assert properties.ConsistencyPolicy == {"defaultConsistencyLevel": account}
+    assert ("b" in found, second == OK) == (is_current, is_current)
+    assert float(first.get_response_headers()["x-ms-request-charge"]) == charge
+
+
+async def test_an_account_level_that_is_not_imitated_is_refused(cosmos: Cosmos) -> None:
+    async with aiohttp.request("POST", f"{cosmos.endpoint}_local/consistency", json={"level": "Eventual"}) as response:
+        assert response.status == 400
+        assert "Session or Strong" in await response.text()
