@@ -3,7 +3,7 @@
 import shutil
 import sys
 import sysconfig
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from pathlib import Path
 
 import click
@@ -26,6 +26,18 @@ _USE_THE_LIBRARY = (
     f"In {APP_FILE}, import IdempotentApp from idempotent_consumers.app and use IdempotentApp(strict=True) in place of"
     " func.FunctionApp(). Then add @app.once(NAME, identity=...) to each function that must not run twice."
 )
+
+
+@dataclass(frozen=True, slots=True)
+class _Result:
+    created: list[str]
+    steps: list[str]
+    """The edits that the user's existing files need."""
+    failure: list[str]
+    """Why topology.json could not be derived from the app, and the next step. Empty if it could."""
+    needs_topology: bool
+    can_attach: bool
+    """Whether the project has a launch configuration that attaches a debugger to `dev`."""
 
 
 @click.command("init")
@@ -54,7 +66,7 @@ def command(
 
     In an existing project it overwrites nothing, leaves host.json alone, and lists the edits that your files need.
     """
-    source, program = scaffold.package_source(source), invocation.program
+    source = scaffold.package_source(source)
     infra = scaffold.needs_infra(folder) if infra is None else infra
     # The templates turn on the worker's telemetry, which needs a package of the `app` extra.
     extra = "app" if infra else _extra(invocation, folder)
@@ -63,26 +75,44 @@ def command(
     if refresh:
         _refresh(invocation, folder, source, files, vendored, infra=infra)
         return
+    result = _create(invocation, folder, source, files, vendored, infra=infra)
+    _print_result(invocation, folder, source, result, infra=infra)
+    if not result.failure:
+        _print_next_commands(invocation, folder, result, infra=infra)
+
+
+def _create(
+    invocation: Invocation, folder: Path, source: str, files: dict[str, str], vendored: dict[str, bytes], *, infra: bool
+) -> _Result:
+    program = invocation.program
     # An existing app that is deployed in some other way keeps choosing its own versions.
     pins = {CONSTRAINTS: constraints()} if "host.json" in files else {}
     workflow = scaffold.workflow_file() if infra and scaffold.is_new(folder) else {}
     created = write_missing(folder, {**files, **vendored, **pins, **workflow, **launch_file(folder)})
     created += write_missing(folder, origin_file(folder) if infra else {})
     steps = [*scaffold.manual_steps(folder, files), *template_warnings(folder, f"{program} init --refresh")]
-    if not infra and (advice := scaffold.unreachable_source(source, f"{program} init")):
-        steps.append(advice)
+    unreachable = None if infra else scaffold.unreachable_source(source, f"{program} init")
+    if unreachable:
+        steps.append(unreachable)
+    failure = []
     try:
-        (topology, step), failure = _topology(invocation, folder, new_project=APP_FILE in created), []
+        topology, step = _topology(invocation, folder, new_project=APP_FILE in created)
     except InvalidRequest as error:
-        topology, step, failure = "", None, [str(error), f"Correct that, and run the same `{program} init` again."]
+        topology, step = "", None
+        failure = [str(error), f"Correct that, and run the same `{program} init` again."]
     if topology or (infra and not failure):
         created += write_missing(folder, {FILE_NAME: topology or "{}\n"})
     if step and not (topology and FILE_NAME in created):
         steps.append(step)
-    if not (can_attach := has_configuration(folder)):
+    can_attach = has_configuration(folder)
+    if not can_attach:
         steps.append(launch_step(program))
+    return _Result(created, steps, failure, needs_topology=bool(topology), can_attach=can_attach)
 
-    output = invocation.output
+
+def _print_result(invocation: Invocation, folder: Path, source: str, result: _Result, *, infra: bool) -> None:
+    output, program = invocation.output, invocation.program
+    created, steps, failure = result.created, result.steps, result.failure
     all_steps = [*steps, " ".join(failure)] if failure else steps
     output.json({"folder": folder.resolve(), "source": source, "created": created, "manual_steps": all_steps})
     if created:
@@ -95,7 +125,7 @@ def command(
         _point_out_local_source(invocation, folder, source)
     if WORKFLOW in created:
         _point_out_file_urls(invocation, folder)
-    if can_attach and LAUNCH_FILE not in created:
+    if result.can_attach and LAUNCH_FILE not in created:
         output.line(f"{LAUNCH_FILE} already has a configuration that attaches to `{program} dev --debug`.")
     if steps:
         output.text("\nYour existing files were not changed. Left to do:")
@@ -103,13 +133,16 @@ def command(
         output.line(f"  {step}")
     if failure:
         output.text("")
-        for line in failure:
-            output.line(line)
-        return
-    commands = [_pytest_command()] if APP_FILE in created else []
+    for line in failure:
+        output.line(line)
+
+
+def _print_next_commands(invocation: Invocation, folder: Path, result: _Result, *, infra: bool) -> None:
+    output, program = invocation.output, invocation.program
+    commands = [_pytest_command()] if APP_FILE in result.created else []
     if commands or not infra:
         commands.append(f"{program} dev")
-    if not infra and topology:
+    if not infra and result.needs_topology:
         commands.append(f"{program} doctor  # says where {FILE_NAME} differs from your resources in Azure")
     if not infra:
         commands.append(

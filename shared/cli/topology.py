@@ -12,7 +12,7 @@ from ..operations.environment.settings_file import read_settings
 from ..operations.errors import InvalidRequest
 from ..operations.project.readiness import check_requirements, deployment_errors, deployment_warnings
 from ..operations.project.templates import has_templates
-from ..operations.project.topology_file import FILE_NAME, plan_update
+from ..operations.project.topology_file import FILE_NAME, TopologyUpdate, plan_update
 from .invocation import ExitCode, Invocation, common_options
 
 
@@ -35,67 +35,48 @@ def command(invocation: Invocation, check: bool, accept_keys: bool = False, pred
     consumer's deduplication key depends on. If the code has changed a key, the command says so and exits with 1.
     If a route or schedule cannot work under the Functions host, it writes nothing and exits with 1.
     """
-    if (check := check or predeploy) and accept_keys:
+    check = check or predeploy
+    if check and accept_keys:
         raise InvalidRequest(
             f"--{'predeploy' if predeploy else 'check'} writes nothing, so it cannot be combined with --accept-keys."
         )
-    output = invocation.output
     with new_blueprints() as blueprints:
         app = invocation.load_app()
-    # The deployment hook passes a temporary settings file, which is gone when the user follows the advice.
-    advised = replace(invocation, settings_option=None) if predeploy else invocation
-    run = advised.command_line(["topology"])
     update = plan_update(app, invocation.folder, accept_keys=accept_keys)
-    # Earlier releases recorded neither keys nor the settings in bindings. Only a strict app fails for that.
-    newer = update.binding_updates + update.key_updates
-    changes = update.changes + (newer if not check or declarations_of(app).strict else [])
-    if update.lacks_defaults and not changes:
-        changes = newer or ["write default values, which add no Azure resource"]
-    if not check:
-        changes = changes + update.digest_updates
     key_changes = [] if accept_keys else update.keys.changes
     problems = host_problems(app, os.environ, invocation.folder)
-    if cannot_run := any(each.is_error for each in problems):
-        changes = []  # If the keys of an invalid route were recorded, correcting it would count as a change of keys.
-        output.line(f"{FILE_NAME} was not checked or changed. Correct these errors first.")
-    elif check and changes:
-        output.line(f"{FILE_NAME} is out of date. Run `{run}` to:")
-    elif changes:
+    cannot_run = any(each.is_error for each in problems)
+    # If the keys of an invalid route were recorded, correcting it would count as a change of keys.
+    changes = [] if cannot_run else _changes_to_report(update, check=check, strict=declarations_of(app).strict)
+    written = bool(changes) and not check
+    if written:
         update.write()
-        step = "`azd provision` to apply these changes in Azure"
-        step = step if has_templates(invocation.folder) else f"`{invocation.program} doctor` to compare it with Azure"
-        needs_step = update.changes or update.binding_updates
-        output.line(f"Updated {FILE_NAME}. Run {step}:" if needs_step else f"Updated {FILE_NAME}:")
-    elif not update.text:
-        output.line(f"The app declares no Azure resources, so it needs no {FILE_NAME}.")
-    elif not key_changes:
-        output.line(f"{FILE_NAME} is up to date.")
-    for change in changes:
-        output.line(f"  {change}")
-    if update.key_updates and not changes and not cannot_run:
-        output.line(f"Run `{run}` to record the consumers' keys, so that a later change to one is noticed.")
-    if update.binding_updates and not changes and not cannot_run:
-        output.line(f"Warning: A function whose setting is missing is disabled. Run `{run}` to:")
-        output.line(f"  {', '.join(update.binding_updates)}")
-    if update.undeclared:
-        output.line(f"Not declared by the app: {', '.join(update.undeclared)}")
-        output.line("  Keep an entry while anything sends to it or uses it. Ten minutes after its last message, run:")
-        output.line(f"    {advised.command_line(['status'])}")
-        output.line(f"  If that lists nothing for it, delete it from {FILE_NAME}.")
-        output.line("  It stays in Azure, but `status` then no longer sees its dead letters or waiting messages.")
+
+    output = invocation.output
+    # The deployment hook passes a temporary settings file, which is gone when the user follows the advice.
+    advised = replace(invocation, settings_option=None) if predeploy else invocation
+    if cannot_run:
+        output.line(f"{FILE_NAME} was not checked or changed. Correct these errors first.")
+    elif changes:
+        _print_changes(advised, update, changes, written=written)
+    else:
+        _print_no_changes(advised, update, keys_changed=bool(key_changes))
+    _print_undeclared(advised, update.undeclared)
     for line in update.keys.lines(invocation.program) if key_changes else ():
         output.line(line)
     for problem in problems:
         output.line(f"{'Error' if problem.is_error else 'Warning'}: {problem}")
     errors, warnings = _check_deployment(invocation, app) if predeploy else ([], [])
     warnings = update.warnings + _unregistered_settings(app, blueprints) + warnings
-    for line in (*(f"Warning: {each}" for each in warnings), *(f"Error: {each}" for each in errors)):
-        output.line(line)
+    for warning in warnings:
+        output.line(f"Warning: {warning}")
+    for error in errors:
+        output.line(f"Error: {error}")
     output.json(
         {
             "file": update.path,
             "changes": changes,
-            "written": bool(changes) and not check,
+            "written": written,
             "undeclared": update.undeclared,
             "key_changes": [asdict(each) for each in key_changes],
             "problems": [asdict(each) for each in problems],
@@ -104,6 +85,56 @@ def command(invocation: Invocation, check: bool, accept_keys: bool = False, pred
         }
     )
     return ExitCode.ATTENTION if cannot_run or errors or key_changes or (check and changes) else ExitCode.OK
+
+
+def _changes_to_report(update: TopologyUpdate, *, check: bool, strict: bool) -> list[str]:
+    """Return the changes that are to be written or, with `check`, those that make the file out of date."""
+    # Earlier releases recorded neither keys nor the settings in bindings. Only a strict app fails for that.
+    newer = update.binding_updates + update.key_updates
+    changes = update.changes + (newer if strict or not check else [])
+    if update.lacks_defaults and not changes:
+        changes = newer or ["write default values, which add no Azure resource"]
+    return changes if check else changes + update.digest_updates
+
+
+def _print_changes(invocation: Invocation, update: TopologyUpdate, changes: list[str], *, written: bool) -> None:
+    output = invocation.output
+    if not written:
+        output.line(f"{FILE_NAME} is out of date. Run `{invocation.command_line(['topology'])}` to:")
+    elif not update.changes and not update.binding_updates:
+        output.line(f"Updated {FILE_NAME}:")
+    elif has_templates(invocation.folder):
+        output.line(f"Updated {FILE_NAME}. Run `azd provision` to apply these changes in Azure:")
+    else:
+        output.line(f"Updated {FILE_NAME}. Run `{invocation.program} doctor` to compare it with Azure:")
+    for change in changes:
+        output.line(f"  {change}")
+
+
+def _print_no_changes(invocation: Invocation, update: TopologyUpdate, *, keys_changed: bool) -> None:
+    """Say that the file needs no change, and suggest the updates that do not make it out of date."""
+    output = invocation.output
+    run = invocation.command_line(["topology"])
+    if not update.text:
+        output.line(f"The app declares no Azure resources, so it needs no {FILE_NAME}.")
+    elif not keys_changed:
+        output.line(f"{FILE_NAME} is up to date.")
+    if update.key_updates:
+        output.line(f"Run `{run}` to record the consumers' keys, so that a later change to one is noticed.")
+    if update.binding_updates:
+        output.line(f"Warning: A function whose setting is missing is disabled. Run `{run}` to:")
+        output.line(f"  {', '.join(update.binding_updates)}")
+
+
+def _print_undeclared(invocation: Invocation, undeclared: list[str]) -> None:
+    if not undeclared:
+        return
+    output = invocation.output
+    output.line(f"Not declared by the app: {', '.join(undeclared)}")
+    output.line("  Keep an entry while anything sends to it or uses it. Ten minutes after its last message, run:")
+    output.line(f"    {invocation.command_line(['status'])}")
+    output.line(f"  If that lists nothing for it, delete it from {FILE_NAME}.")
+    output.line("  It stays in Azure, but `status` then no longer sees its dead letters or waiting messages.")
 
 
 def _unregistered_settings(app: object, blueprints: list[object]) -> list[str]:

@@ -55,37 +55,50 @@ def connect(protected: Iterable[Protected], builders: Sequence[FunctionBuilder],
     triggers = {each: bindings_of(each)[found.name] for each in functions if (found := each.get_trigger())}
     for once in protected:
         own = {each: trigger for each, trigger in triggers.items() if _is_protected_by(once, each)}
-        for function, trigger in own.items():
-            if trigger["name"] in once.signature.parameters:
-                once.parameter, once.bindings = trigger["name"], bindings_of(function)
-                once.own_queues = _outputs_to_own_queue(trigger, once.bindings)
         callers = own or {
             each: trigger for each, trigger in triggers.items() if refers_to(each.get_user_function(), once.wrapper)
         }
+        _bind(once, own)
         _adapt(once, callers, callers or triggers)
         try:
-            for function, trigger in (callers or triggers).items():
-                for problem in _problems(once, function, trigger, is_known=bool(callers)):
-                    mistakes.report(f"{once.declaration.name}: {problem}")
-            if (
-                not own
-                and once.declaration.outputs == "repeat"
-                and any(map(_is_out, once.signature.parameters.values()))
-            ):
-                mistakes.report(
-                    f"{once.declaration.name}: A copy sets the output binding to its recorded value, which replaces "
-                    "the values of other items. Return the value instead, and set the binding in the calling function."
-                )
+            _validate(once, callers or triggers, mistakes, is_known=bool(callers), is_helper=not own)
         except LikelyMistake as error:
             raise DeclarationError(str(error)) from None
-        if any(trigger.get("autoCompleteMessages") is False for trigger in own.values()):
-            warn_once(_MANUAL_SETTLEMENT, once.declaration.name)
-        overwriting = [name for function in own for name in _overwriting_outputs(function)]
-        if overwriting and once.declaration.outputs is DEFAULT_OUTPUTS:
-            warn_once(_LATE_COPY, once.declaration.name, " and ".join(map(repr, overwriting)))
-        for function, trigger in (own or triggers).items():
-            if trigger["type"] in _ACKNOWLEDGING or (own and trigger["type"] != "httpTrigger"):
-                replace_user_function(function, guarded(function.get_user_function()))
+        _warn(once, own)
+        _guard(own or triggers, is_helper=not own)
+
+
+def _bind(once: Protected, own: _Triggers) -> None:
+    for function, trigger in own.items():
+        if trigger["name"] in once.signature.parameters:
+            once.parameter, once.bindings = trigger["name"], bindings_of(function)
+            once.own_queues = _outputs_to_own_queue(trigger, once.bindings)
+
+
+def _validate(once: Protected, possible: _Triggers, mistakes: Mistakes, *, is_known: bool, is_helper: bool) -> None:
+    name = once.declaration.name
+    for function, trigger in possible.items():
+        for problem in _problems(once, function, trigger, is_known=is_known):
+            mistakes.report(f"{name}: {problem}")
+    if is_helper and once.declaration.outputs == "repeat" and any(map(_is_out, once.signature.parameters.values())):
+        mistakes.report(
+            f"{name}: A copy sets the output binding to its recorded value, which replaces "
+            "the values of other items. Return the value instead, and set the binding in the calling function."
+        )
+
+
+def _warn(once: Protected, own: _Triggers) -> None:
+    if any(trigger.get("autoCompleteMessages") is False for trigger in own.values()):
+        warn_once(_MANUAL_SETTLEMENT, once.declaration.name)
+    overwriting = [name for function in own for name in _overwriting_outputs(function)]
+    if overwriting and once.declaration.outputs is DEFAULT_OUTPUTS:
+        warn_once(_LATE_COPY, once.declaration.name, " and ".join(map(repr, overwriting)))
+
+
+def _guard(possible: _Triggers, *, is_helper: bool) -> None:
+    for function, trigger in possible.items():
+        if trigger["type"] in _ACKNOWLEDGING or (not is_helper and trigger["type"] != "httpTrigger"):
+            replace_user_function(function, guarded(function.get_user_function()))
 
 
 def _is_protected_by(once: Protected, function: Function) -> bool:
