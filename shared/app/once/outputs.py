@@ -57,7 +57,11 @@ class Outputs:
         return _content(self._message) in map(_content, sent)
 
     def check(self, result: object) -> None:
-        """A redelivery can mean that the host failed to write an output. A first delivery cannot."""
+        """Raise `Unaccounted` if this copy must repeat an output that is missing from the recorded `result`.
+
+        The host may have redelivered the message because it failed to write that output. On a first delivery, only an
+        output to the function's own queue is needed.
+        """
         needed = {*self._bindings, *self._outs} if self._declaration.outputs == "repeat" else set()
         if self._trigger == "activityTrigger":
             needed.add(RETURN)

@@ -245,7 +245,11 @@ class _Call:
         return outcome
 
     async def _park(self, rejected: Rejected) -> None:
-        """An HTTP client gets an error and keeps its request. Only work that may have been done needs an operator."""
+        """Save the rejected message for an operator.
+
+        An HTTP request is saved only if its work may have been done. Otherwise the error response is enough, because
+        the client still has the request.
+        """
         if self._has_client and rejected.reason not in (Reason.UNCERTAIN, Reason.UNACCOUNTED):
             return
         self._parked = self._parked or self._to_park()

@@ -49,7 +49,8 @@ class SharedReads:
             self._request.add_done_callback(failure_of)
         self._queued.append((partition, id))
         request = self._request
-        # A cancelled caller does not cancel the request. With `shield`, Python 3.14 would log its later failure.
+        # Other callers share the request, and `wait` leaves it running if this one is cancelled. So would `shield`,
+        # but Python 3.14 logs an error if a shielded task fails after its caller was cancelled.
         await asyncio.wait({request})
         return request.result().get((partition, id))
 

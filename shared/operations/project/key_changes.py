@@ -135,7 +135,9 @@ def _pairs(old: KeyRecord, new: KeyRecord, subjects: Sequence[str]) -> Iterator[
     recorded = list(dict.fromkeys(each.partition(FOR_TYPE)[2] for each in old if FOR_TYPE in each))
     kept = [each for each in recorded if each in subjects or not subjects] if recorded else subjects
     are_all_new = False
-    if old.get(TYPES_FROM) == new.get(TYPES_FROM):  # Otherwise an earlier message may now have another type.
+    # A type that no handler took has no markers, so it is skipped. That holds only if the type is still read from the
+    # same place, because a processed message could otherwise now have that type.
+    if old.get(TYPES_FROM) == new.get(TYPES_FROM):
         kept = [each for each in kept if _was_taken(each, old)]
         are_all_new = bool(subjects) and not any(_was_taken(each, old) for each in subjects)
     for part in dict.fromkeys(each.partition(FOR_TYPE)[0] for each in (*old, *new)):
