@@ -15,6 +15,7 @@ import function_app
 from shared.app import Adapters, IdempotentApp, Runtime
 from shared.idempotency import Delivery, Duplicate, Processed
 from shared.retail import orders, stock
+from shared.retail.other_consumers import DECLARED_IN_FUNCTION_APP
 from shared.retail.shop import shop
 from shared.stores.memory import MemoryStore
 
@@ -38,6 +39,18 @@ def test_both_forms_have_the_same_functions_and_bindings(released):
         return {each.get_function_name(): each.get_function_json() for each in app.get_functions()}
 
     assert functions(function_app.app) == functions(released)
+
+
+@pytest.mark.parametrize("name", DECLARED_IN_FUNCTION_APP)
+def test_the_two_declarations_of_a_consumer_agree(name):
+    def arguments(declaration):
+        fields = ("function_name", "trigger", "source", "group", "container", "message_type", "result_type")
+        return {**declaration.options, **{each: getattr(declaration, each) for each in fields}}
+
+    in_app = function_app.app.declarations.consumers[name]
+    in_blueprint = shop.declarations.consumers[name]
+    assert in_app.handler is not in_blueprint.handler
+    assert arguments(in_app) == arguments(in_blueprint)
 
 
 @pytest.mark.parametrize(
