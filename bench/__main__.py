@@ -13,6 +13,7 @@ from pathlib import Path
 
 MEASUREMENTS = {
     "peers": "--messages 60 --rounds 11",
+    "table_keys": "--messages 60 --rounds 11",
     "messages": "--messages 60 --rounds 15",
     "deployed": "--messages 100 --batches 10 --rounds 3",
     "traffic": "--messages 300 --rounds 2",
@@ -20,6 +21,7 @@ MEASUREMENTS = {
     "memory": "--messages 50000",
     "growth": "--markers 1000 100000 --messages 50 --rounds 5",
     "start": "",
+    "declaring": "--rounds 15",
 }
 """Each benchmark module, with arguments that let them all finish in ten to twenty minutes."""
 PAGE = Path(__file__).with_name("README.md")

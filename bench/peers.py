@@ -4,6 +4,7 @@
 
 Every implementation parses an order, writes one document and records the message. CPU time is relative to one bare SDK
 batch request. Powertools for AWS Lambda is synchronous, so it is compared with a request from the synchronous client.
+The account has Strong consistency, as in the templates.
 
 `adapters/` has the hand-written implementations and the Cosmos DB backends for Powertools and idemkit. `make bench`
 installs those libraries from `requirements-peers.txt`.
@@ -128,6 +129,7 @@ async def run(count: int, rounds: int, *, keep: bool) -> None:
     marker = await example_marker()
     with tempfile.TemporaryDirectory() as logs:
         async with Stack.running(host=False, logs=Path(logs)) as stack:
+            await stack.cosmos.channel.call("POST", "/_local/consistency", {"level": "Strong"})
             address = stack.cosmos.connection_string
             os.environ.update(CosmosConnection=address, AzureWebJobsStorage="UseDevelopmentStorage=true")
             async with open_client(Account.from_connection_string(address)) as client:
