@@ -9,6 +9,7 @@ import asyncio
 import inspect
 import socket
 from typing import Any
+from urllib.request import getproxies
 
 import aiohttp
 
@@ -29,6 +30,10 @@ def _create_socket(address_info: tuple[Any, ...]) -> socket.socket:
     if isinstance(asyncio.get_running_loop(), asyncio.BaseEventLoop):
         return socket.socket(family, kind, protocol)
     return _LoopOwnedSocket(family, kind, protocol)
+
+
+def _has_proxy() -> bool:
+    return not getproxies().keys().isdisjoint({"http", "https"})
 
 
 def client_session(**options: Any) -> aiohttp.ClientSession:
@@ -62,8 +67,9 @@ class SdkSession:
 
     def _opened(self) -> aiohttp.ClientSession:
         if self._session is None:
+            # With `trust_env`, every request waits for two thread jobs, which look for a proxy and a .netrc file.
+            trust_env = self._use_proxy_settings and _has_proxy()
+            cookies = aiohttp.DummyCookieJar()
             # azure-core sets these options only on a session that it creates.
-            self._session = client_session(
-                trust_env=self._use_proxy_settings, cookie_jar=aiohttp.DummyCookieJar(), auto_decompress=False
-            )
+            self._session = client_session(trust_env=trust_env, cookie_jar=cookies, auto_decompress=False)
         return self._session

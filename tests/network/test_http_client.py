@@ -18,7 +18,7 @@ from shared.parking.storage_account import KeyedAccount, connect
 from tests.support.cancelled_connects import NO_HARM, STEPS, cancel_connects
 
 from . import clients
-from .clients import CLIENTS, KEY, storage_at
+from .clients import CLIENTS, KEY, closing, storage_at
 
 LIBRARY = Path(http_client.__file__).parents[1]
 AMQP_CLIENTS = {"ServiceBusClient", "EventHubProducerClient", "EventHubConsumerClient"}
@@ -72,6 +72,25 @@ async def test_proxy_settings_apply_except_to_cosmos_db_and_plain_sessions(name,
         request.cancel()
         await asyncio.wait([request])
     assert first == ("service" if name == "Cosmos DB" or name.startswith("session") else "proxy")
+
+
+async def test_without_a_proxy_a_client_looks_for_one_only_once(monkeypatch):
+    lookups = []
+
+    def no_proxies():
+        lookups.append("proxy")
+        return {"no": "localhost"}
+
+    async def answer(request):
+        return web.Response(status=204)
+
+    monkeypatch.setattr(http_client, "getproxies", no_proxies)
+    monkeypatch.setattr("aiohttp.helpers.getproxies", no_proxies)
+    monkeypatch.setattr("aiohttp.helpers.proxy_bypass", lambda host: False)
+    async with RawTestServer(answer) as service, closing(connect(KeyedAccount(storage_at(service.port, KEY)))) as both:
+        for _ in range(3):
+            await both.table.delete_entity("partition", "row")
+    assert len(lookups) == 1
 
 
 def test_a_credential_chain_gets_a_token_under_uvloop_and_closes_its_session(monkeypatch):
