@@ -21,7 +21,9 @@ from typing import Any, cast
 from azure.functions.servicebus import ServiceBusMessage
 
 from local.stack import Cosmos
+from shared.app.once.protected import ATTRIBUTE
 from shared.idempotency import Delivery
+from shared.idempotency.once import CopyHints
 from shared.transports.service_bus import deliveries
 
 MILLISECONDS = 1000
@@ -65,6 +67,11 @@ def received(original: Delivery, phase: Phase) -> ServiceBusMessage:
         user_properties={},
         content_type="application/json",
     )
+
+
+def forget_keys(function: Callable[..., object]) -> None:
+    """Make a `once` function forget the keys and copies that it has seen, as a new worker process would."""
+    getattr(function, ATTRIBUTE).hints = CopyHints()
 
 
 def as_delivery(message: ServiceBusMessage) -> Delivery:

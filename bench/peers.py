@@ -38,7 +38,7 @@ from .adapters.by_hand import ByHand
 from .adapters.idemkit_on_cosmos import Idemkit, check
 from .adapters.order import document_of
 from .adapters.powertools_on_cosmos import Powertools
-from .measuring import Variant, as_delivery, measure, print_tables
+from .measuring import Variant, as_delivery, forget_keys, measure, print_tables
 from .messages import DAY, Baseline, Library, example_marker, placed_orders, with_telemetry
 
 BLOCKING_BASELINE = "baseline: the SDK's blocking client"
@@ -104,6 +104,7 @@ def variants(container: ContainerProxy, blocking_container: BlockingContainer, m
             name="this library, once",
             handle=lambda both: once(*both),
             prepare=lambda message: (message, as_delivery(message)),
+            reset=lambda: forget_keys(once),
         ),
         Variant(name="by hand: transactional batch", handle=by_hand.transactional_batch),
         Variant(name="by hand: create, then write", handle=by_hand.create_then_write),

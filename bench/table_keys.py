@@ -21,7 +21,7 @@ from azure.functions.servicebus import ServiceBusMessage
 from local.stack import Stack
 from shared.app import IdempotentApp
 
-from .measuring import Phase, Variant, measure, print_tables
+from .measuring import Phase, Variant, forget_keys, measure, print_tables
 from .messages import placed_orders
 
 
@@ -54,7 +54,12 @@ def protected_by_once() -> Variant:
     @IdempotentApp().once("orders", identity=lambda message: message.message_id)
     async def place_order(message: ServiceBusMessage) -> None: ...
 
-    return Variant(name="this library, once", handle=place_order, prepare=lambda message: message)
+    return Variant(
+        name="this library, once",
+        handle=place_order,
+        prepare=lambda message: message,
+        reset=lambda: forget_keys(place_order),
+    )
 
 
 async def run(logs: Path, count: int, rounds: int) -> None:

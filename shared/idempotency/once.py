@@ -6,6 +6,7 @@ function between `Run.begin` and `Run.finish`, because a synchronous function mu
 
 import asyncio
 import logging
+from collections import OrderedDict
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
@@ -23,13 +24,14 @@ from .identity.fingerprint import Fingerprint, Form
 from .identity.identified_message import IdentifiedMessage
 from .identity.keys import DeduplicationKey
 from .markers.claims import Claim
+from .markers.duplicate_rate import DuplicateRate
 from .markers.marker import MARKER_PREFIX, Marker
 from .markers.placement import InboxMarker, marker_in
 from .outcome import Busy, Duplicate, Json, Outcome, Processed, Rejected
 from .retries.backoff import Backoff
 from .state.conflicts import MarkerConflict
 from .storage.partition_key import PartitionKey
-from .storage.store import Delete, Document, Operation, Store
+from .storage.store import Delete, Document, Operation, Store, is_strongly_consistent
 
 SOURCE = "once"
 """The source in every key of a `once` function. Only the function's name and the identity tell keys apart."""
@@ -38,6 +40,8 @@ NO_FINGERPRINT = Fingerprint(Form.RAW, "")
 _LONG_WAIT = 5.0
 """The seconds after which a wait for another call is reported a second time, as a long one."""
 _SKIP_SECONDS = 60.0
+_MAX_RECENT_KEYS = 10_000
+"""How many keys each function remembers in order to expect their copies. They take less than 2 MB."""
 _IN_DOUBT = "so it is unknown whether the work was done. Find out, and record it with `effects resolve`."
 _logger = logging.getLogger("idempotency.once")
 
@@ -89,6 +93,27 @@ class Outage:
     """The monotonic time until which no call asks for its key, because such a try has timed out."""
 
 
+class CopyHints:
+    """Guesses whether a call is a copy. That only chooses its first request: the store always decides."""
+
+    def __init__(self) -> None:
+        self._rate = DuplicateRate()
+        self._recent: OrderedDict[str, None] = OrderedDict()
+
+    def expects_copy(self, message: IdentifiedMessage) -> bool:
+        return self._was_seen(message) or self._rate.is_high
+
+    def note(self, message: IdentifiedMessage, outcome: Duplicate | Processed) -> None:
+        if not self._was_seen(message):
+            self._rate.count([outcome])
+        self._recent[message.key.digest] = None
+        if len(self._recent) > _MAX_RECENT_KEYS:
+            self._recent.popitem(last=False)
+
+    def _was_seen(self, message: IdentifiedMessage) -> bool:
+        return message.delivery.attempt > 1 or message.key.digest in self._recent
+
+
 class Copy(Protocol):
     """Compares a delivery with the recorded result of its finished key."""
 
@@ -115,10 +140,15 @@ class Run:
         *,
         copy: Copy | None = None,
         outage: Outage | None = None,
+        hints: CopyHints | None = None,
     ) -> None:
-        """`park` saves a rejected message for an operator. Runs share `outage` if they may run unprotected."""
+        """`park` saves a rejected message for an operator.
+
+        The runs of one function share `hints`. They share `outage` if they may run unprotected.
+        """
         self._once, self._delivery, self._park = once, delivery, park
         self._copy = copy
+        self._hints = hints or CopyHints()
         self._outage = outage or Outage()
         self._is_store_down = self._outage.is_store_down
         self._began = once.clock.monotonic()
@@ -151,6 +181,7 @@ class Run:
         except Rejection as rejection:
             return await self.reject(rejection)
         if duplicate:
+            self._hints.note(message, duplicate)
             self._report(duplicate)
         else:
             self._renewal = asyncio.create_task(self._renew())
@@ -171,7 +202,9 @@ class Run:
         marker = self._once.placement.with_marker(message.marker_id, message.marker(result, self._once.clock.now()), ())
         # The work is done whoever holds the claim now, so the result also replaces another worker's claim or a stop.
         await self._end(message, lambda etag: over_claim(marker, etag), lambda now: not now or bool(now.claim))
-        self._report(Processed(result))
+        outcome = Processed(result)
+        self._hints.note(message, outcome)
+        self._report(outcome)
 
     async def free(self, error: BaseException) -> None:
         """Remove the claim after the function has failed, so that the next delivery runs it again."""
@@ -219,12 +252,14 @@ class Run:
             raise
 
     async def _claim(self, message: IdentifiedMessage) -> Duplicate | None:
-        """Try once to claim the key. The first try writes without reading, because most keys are new."""
-        if self._conflict is None and await self._wrote_claim():
-            return None
-        conflict = cast(CommitConflict, self._conflict)
-        found, conflict.found = conflict.found, None
-        document = found or await self._read(message, conflict.bookmark)
+        """Try once to claim the key. Unless a copy is expected, write without reading, because most keys are new."""
+        document = await self._read(message, None) if self._reads_first(message) else None
+        if document is None:
+            if self._conflict is None and await self._wrote_claim():
+                return None
+            conflict = cast(CommitConflict, self._conflict)
+            found, conflict.found = conflict.found, None
+            document = found or await self._read(message, conflict.bookmark)
         marker, stop = marker_in(document), None
         if marker and marker.attempt_id != message.attempt_id and not self._is_next_step(marker):
             if duplicate := self._judge(message, marker):
@@ -238,6 +273,10 @@ class Run:
         if stop:
             raise stop
         return None
+
+    def _reads_first(self, message: IdentifiedMessage) -> bool:
+        """Only a strongly consistent store is read first, because a lagging replica could still show a freed key."""
+        return self._conflict is None and self._hints.expects_copy(message) and is_strongly_consistent(self._once.store)
 
     def _is_ours(self, marker: Marker | None) -> bool:
         return marker is not None and marker.attempt_id == cast(IdentifiedMessage, self._message).attempt_id

@@ -93,11 +93,23 @@ class CosmosStore:
     """The commit timeout. A commit that times out raises `Doubtful`, because it may have succeeded."""
     sign_in: str = ""
     """Describes the identity, for the error of a request that is denied."""
+    account_consistency: str | None = None
+    """The account's default consistency level, as `check_container` returns it. Without it, reads may be stale."""
     _session: Session = field(init=False, repr=False, compare=False, default_factory=Session)
 
     @property
     def _key(self) -> PartitionKey:
         return PartitionKey.parse(self.partition_property)
+
+    @property
+    def _consistency(self) -> str | None:
+        """The level of reads. The SDK sets its header only for Session, or if the client has asked for a level."""
+        requested: str | None = self.container.client_connection.default_headers.get("x-ms-consistency-level")
+        return requested or self.account_consistency
+
+    @property
+    def is_strongly_consistent(self) -> bool:
+        return self._consistency == "Strong"
 
     async def read(self, partition: str, id: str, *, bookmark: str | None = None) -> Document | None:
         """Return a document, or None if it is missing or expired. `bookmark` is a session token for the read."""
@@ -152,7 +164,7 @@ class CosmosStore:
 
         This sends a write that always fails, because only a write is certain to reach the primary replica.
         """
-        if self.container.client_connection.default_headers.get("x-ms-consistency-level") in _ALWAYS_CURRENT:
+        if self._consistency in _ALWAYS_CURRENT:
             return None
         with suppress(CommitConflict):
             await self._execute("bookmark", partition, [_BARRIER])

@@ -124,8 +124,10 @@ async def open_container(
 
 async def check_container(
     container: ContainerProxy, partition_key_path: str, default_ttl: int | None = None, *, sign_in: str = ""
-) -> None:
+) -> str | None:
     """Check the container and its account for settings that would silently break deduplication.
+
+    Returns the account's default consistency level.
 
     `default_ttl` is the container's default time to live in seconds, if the app expects its documents to expire.
     `sign_in` is that of the `Account`.
@@ -138,6 +140,7 @@ async def check_container(
         account = await container.client_connection.GetDatabaseAccount()
     if faults := faults_of(properties, account, partition_key_path, default_ttl):
         raise ContainerUnusable(f"{name}: " + " ".join(faults))
+    return _consistency_of(account)
 
 
 async def check_contents(
@@ -228,6 +231,11 @@ async def _startup_step(what: str, sign_in: str) -> AsyncIterator[None]:
         raise
 
 
+def _consistency_of(account: DatabaseAccount) -> str | None:
+    policy: Mapping[str, Any] = account.ConsistencyPolicy or {}
+    return policy.get("defaultConsistencyLevel")
+
+
 def faults_of(
     properties: Mapping[str, Any], account: DatabaseAccount, partition_key_path: str, default_ttl: int | None = None
 ) -> list[str]:
@@ -256,7 +264,8 @@ def faults_of(
             f"Its account writes in several regions ({regions}), so two copies of a message could both commit. Run"
             " `az cosmosdb update --enable-multiple-write-locations false`."
         )
-    if (level := (account.ConsistencyPolicy or {}).get("defaultConsistencyLevel")) in _NON_MONOTONIC_LEVELS:
+    level = _consistency_of(account)
+    if level in _NON_MONOTONIC_LEVELS:
         faults.append(
             f"Its account uses {level} consistency, so a read could miss a marker. Run `az cosmosdb update "
             "--default-consistency-level Session`."

@@ -20,7 +20,7 @@ from ..idempotency import (
     TransientFailure,
 )
 from ..idempotency.clock import failure_of
-from ..idempotency.storage.store import Where, find, latest_bookmark, read_across, read_many
+from ..idempotency.storage.store import Where, find, is_strongly_consistent, latest_bookmark, read_across, read_many
 from .errors import ContainerUnusable
 
 _log = logging.getLogger("idempotency.store")
@@ -49,6 +49,11 @@ class LateStore:
         self.partition_property = partition_property
         self._opening: asyncio.Task[SearchedStore] | None = None
         self._store: SearchedStore | None = None
+
+    @property
+    def is_strongly_consistent(self) -> bool:
+        """False until the store has been opened."""
+        return self._store is not None and is_strongly_consistent(self._store)
 
     async def read(self, partition: str, id: str, *, bookmark: str | None = None) -> Document | None:
         store = await self._opened()

@@ -75,6 +75,10 @@ class TableStore(Unindexed):
     """
 
     @property
+    def is_strongly_consistent(self) -> bool:
+        return True
+
+    @property
     def requests(self) -> TableRequests:
         """Direct access to the table's rows, for deleting expired rows and for the operator commands."""
         return TableRequests(self.table, self.clock, self.hook, self.timeout, self.creates_table, self.sign_in)

@@ -97,8 +97,13 @@ class TableRequests:
 
     async def _submit(self, operation: str, actions: Sequence[Any]) -> list[str]:
         async with self._request(operation, writes=True):
-            if self.creates_table and [action[0] for action in actions] == ["create"]:
+            kinds = [action[0] for action in actions]
+            if self.creates_table and kinds == ["create"]:
                 return [await self._insert(actions[0][1])]
+            if self.creates_table and kinds == ["update"]:  # A transaction of one row would take more CPU time.
+                _, row, options = actions[0]
+                updated = await self.client.update_entity(row, retry_total=0, **options)
+                return [updated["etag"]]
             # The SDK's retries are off, because a retried transaction could conflict with its own first attempt.
             results = await self.client.submit_transaction(actions, retry_total=0)
             return [result.get("etag", "") for result, _ in zip(results, actions, strict=True)]

@@ -130,6 +130,27 @@ async def test_a_strong_account_needs_no_confirmation(two, database):
     assert database.requests(two.partition) == []
 
 
+@pytest.mark.parametrize(
+    ("account", "requested", "needs_confirmation", "is_strong"),
+    [
+        ("Strong", None, False, True),
+        ("BoundedStaleness", None, False, False),
+        ("Strong", "Session", True, False),
+        (None, None, True, False),
+    ],
+)
+async def test_the_accounts_level_counts_unless_the_client_asks_for_another(
+    two, database, monkeypatch, account, requested, needs_confirmation, is_strong
+):
+    monkeypatch.setattr(database.server.replica, "consistency", account or "Session")
+    async with CosmosClient(database.server.endpoint, database.server.key, consistency_level=requested) as client:
+        container = client.get_database_client("retail").get_container_client("orders")
+        store = database.store(container=container, account_consistency=account)
+        bookmark = await store.latest_bookmark(two.partition)
+    assert (bookmark is not None, store.is_strongly_consistent) == (needs_confirmation, is_strong)
+    assert len(database.requests(two.partition)) == needs_confirmation
+
+
 async def test_a_session_that_another_process_blocked_stays_blocked(two):
     await consumer(two.theirs, write, line=Line(10)).consume(two.message("m1", {"bad": True}))
     assert (await consumer(two.ours, write, line=Line(10)).consume(two.message("m2"))).reason is Reason.BLOCKED

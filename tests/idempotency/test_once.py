@@ -23,7 +23,7 @@ from shared.idempotency import (
     TransientFailure,
 )
 from shared.idempotency.errors import Contended
-from shared.idempotency.once import NO_FINGERPRINT, Once, Outage, Run
+from shared.idempotency.once import NO_FINGERPRINT, CopyHints, Once, Outage, Run
 from shared.stores.memory import MemoryStore
 from shared.testing.fakes.loop import Loop, VirtualClock
 from tests.support.faulty_store import FaultyStore
@@ -38,10 +38,12 @@ class Crash(BaseException):
 
 
 class World:
-    def __init__(self, *, stop=False, seed=0):
+    def __init__(self, *, stop=False, seed=0, is_strong=False):
         self.loop = Loop()
         self.clock = VirtualClock(self.loop, datetime(2026, 1, 1, tzinfo=UTC))
         self.store = FaultyStore(MemoryStore("id", self.clock))
+        self.store.is_strongly_consistent = is_strong
+        self.hints = CopyHints()
         self.events, self.parked, self.runs = [], [], []
         self.once = Once(
             name="mail",
@@ -57,11 +59,12 @@ class World:
     async def park(self, rejected):
         self.parked.append(rejected)
 
-    async def call(self, *, seconds=0, error=None, content=None, after=0, **options):
+    async def call(self, *, seconds=0, error=None, content=None, after=0, attempt=1, key=KEY, **options):
         await asyncio.sleep(after)
-        run = Run(self.once, Delivery(source="once", message_id=None, body=b""), self.park, **options)
+        delivery = Delivery(source="once", message_id=None, body=b"", attempt=attempt)
+        run = Run(self.once, delivery, self.park, hints=self.hints, **options)
         try:
-            if outcome := await run.begin(KEY, Fingerprint.of(content) if content else NO_FINGERPRINT):
+            if outcome := await run.begin(key, Fingerprint.of(content) if content else NO_FINGERPRINT):
                 return outcome
             began = self.loop.time()
             await asyncio.sleep(seconds)
@@ -97,8 +100,73 @@ def test_a_new_key_and_a_copy_each_cost_two_requests():
     assert world.outcomes == [Processed, Duplicate]
 
 
-def test_a_key_runs_again_after_its_retention():
-    world = World()
+def requests_of(world, **options):
+    world.store.calls.clear()
+    world.run(world.call(**options))
+    return world.store.calls
+
+
+def numbered_keys(numbers):
+    return [DeduplicationKey.of("mail", "once", str(number)) for number in numbers]
+
+
+@pytest.mark.parametrize(
+    ("is_same_worker", "attempt", "requests"),
+    [(True, 1, ["read"]), (False, 2, ["read"]), (False, 1, ["commit", "read"])],
+)
+def test_an_expected_copy_costs_one_request_on_a_strong_store(is_same_worker, attempt, requests):
+    world = World(is_strong=True)
+    assert requests_of(world) == ["commit", "commit"]
+    if not is_same_worker:
+        world.hints = CopyHints()
+    assert requests_of(world, attempt=attempt) == requests
+    assert world.outcomes == [Processed, Duplicate]
+
+
+def test_a_series_of_copies_is_read_first_until_new_keys_arrive():
+    world, old, new = World(is_strong=True), numbered_keys(range(10)), numbered_keys(range(10, 16))
+    world.run(*(world.call(key=key) for key in old))
+    world.hints = CopyHints()
+    assert [len(requests_of(world, key=key)) for key in old] == [2] * 5 + [1] * 5
+    assert [len(requests_of(world, key=key)) for key in new] == [3] * 4 + [2] * 2
+
+
+def test_only_the_latest_keys_are_remembered(monkeypatch):
+    monkeypatch.setattr("shared.idempotency.once._MAX_RECENT_KEYS", 2)
+    world, keys = World(is_strong=True), numbered_keys(range(3))
+    for key in keys:
+        world.run(world.call(key=key))
+    assert [len(requests_of(world, key=key)) for key in reversed(keys)] == [1, 1, 2]
+
+
+def test_a_remembered_key_runs_again_as_soon_as_it_is_freed():
+    world = World(is_strong=True)
+    world.run(world.call())
+    document, marker = world.run(world.once.read(KEY.digest))
+    world.run(world.once.resolve(marker, document.etag, None))
+    assert requests_of(world) == ["read", "commit", "commit"]
+    assert world.outcomes == [Processed, Processed]
+
+
+def test_concurrent_redeliveries_that_all_read_no_key_run_once():
+    world = World(is_strong=True)
+    world.store.on_commit += [lambda: asyncio.sleep(1)] * 3
+    world.run(*(world.call(attempt=2, seconds=3) for _ in range(3)))
+    assert world.store.calls[:6].count("read") == 3
+    assert world.outcomes == [Processed, Duplicate, Duplicate]
+    assert all(isinstance(each.cause, Contended) for each in world.events if isinstance(each, Retrying))
+
+
+def test_reading_first_still_rejects_other_content():
+    world = World(is_strong=True)
+    world.run(world.call(content=b"a"))
+    assert requests_of(world, content=b"b") == ["read"]
+    assert (len(world.runs), len(world.parked)) == (1, 1)
+
+
+@pytest.mark.parametrize("is_strong", [False, True])
+def test_a_key_runs_again_after_its_retention(is_strong):
+    world = World(is_strong=is_strong)
     results = world.run(world.call(), world.call(after=86_000), world.call(after=86_500))
     assert [results[0], type(results[1]), results[2]] == ["ran", Duplicate, "ran"]
 
@@ -266,13 +334,15 @@ def test_finished_work_does_not_fail_when_its_result_cannot_be_recorded(caplog):
 @pytest.mark.parametrize("stop", [False, True])
 @pytest.mark.parametrize("seed", range(150))
 def test_brief_faults_and_races_never_overlap_or_repeat_finished_work(seed, stop):
-    chance, world = random.Random(seed), World(stop=stop, seed=seed)  # noqa: S311
+    chance, world = random.Random(seed), World(stop=stop, seed=seed, is_strong=seed % 2 == 1)  # noqa: S311
     for _ in range(6):
         world.store.on_commit += [None] * chance.randrange(3)
         world.store.on_commit += [chance.choice([OUTAGE, Doubtful("The request was lost."), "lose the answer"])]
     world.store.on_read += chance.choices([None, None, OUTAGE], k=12)
     errors = [chance.choice([None, ValueError(), ValueError(), Crash()]) for _ in range(3)] + [None]
-    world.run(*(world.call(after=chance.uniform(0, 9), seconds=chance.choice([0, 3, 25]), error=e) for e in errors))
+    timings = [{"after": chance.uniform(0, 9), "seconds": chance.choice([0, 3, 25])} for _ in errors]
+    calls = zip(errors, timings, strict=True)
+    world.run(*(world.call(error=error, attempt=chance.choice([1, 2]), **timing) for error, timing in calls))
     world.run(world.call(after=200))
 
     for (_, ended, error), (began, _, _) in zip(world.runs, world.runs[1:], strict=False):

@@ -24,7 +24,7 @@ from ...idempotency import (
 )
 from ...idempotency.diagnostics.mistakes import warn_once
 from ...idempotency.errors import Contended, rejection_of
-from ...idempotency.once import Outage, Run
+from ...idempotency.once import CopyHints, Outage, Run
 from ...idempotency.signatures import signature_of
 from ...transports import http_answers
 from ...transports.http_answers import Problem
@@ -78,6 +78,7 @@ class Protected:
         self.may_run_unprotected = False
         """Whether a call whose wait has run out runs without its key, because the trigger would skip the message."""
         self.outage = Outage()
+        self.hints = CopyHints()
         self._runner = runner
         self.wrapper = wrap(declaration.function, self._call, self._await)
         setattr(self.wrapper, ATTRIBUTE, self)
@@ -141,7 +142,7 @@ class _Call:
         once = self._runtime.once(self._declaration, self._wait())
         delivery = messages.delivery_of(self._message)
         outage = protected.outage if protected.may_run_unprotected else None
-        self._run = Run(once, delivery, self._park, copy=self._outputs, outage=outage)
+        self._run = Run(once, delivery, self._park, copy=self._outputs, outage=outage, hints=protected.hints)
 
     def __enter__(self) -> "_Call":
         return self

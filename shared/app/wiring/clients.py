@@ -144,11 +144,17 @@ class AzureClients:
         proxy = await self.container(container.name)
         sign_in = self.sign_in(CosmosSettings)
         default_ttl = self._declarations.topology.container(container.name).default_ttl
-        await check_container(proxy, key, default_ttl, sign_in=sign_in)
+        consistency = await check_container(proxy, key, default_ttl, sign_in=sign_in)
         consumers = [each for each in self._declarations.consumers.values() if each.container == container]
         library_documents = any(map(stores_library_documents, consumers))
         await check_contents(proxy, key, library_documents=library_documents, sign_in=sign_in)
-        return CosmosStore(container=proxy, partition_property=container.partition_property, hook=hook, sign_in=sign_in)
+        return CosmosStore(
+            container=proxy,
+            partition_property=container.partition_property,
+            hook=hook,
+            sign_in=sign_in,
+            account_consistency=consistency,
+        )
 
     def open_table(self, table: Table, hook: Hook, clock: Clock) -> "TableStore":
         """Return a document store that is backed by an Azure table. This makes no network request."""

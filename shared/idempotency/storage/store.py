@@ -216,6 +216,11 @@ async def latest_bookmark(store: Store, partition: str) -> str | None:
     return None
 
 
+def is_strongly_consistent(store: Store) -> bool:
+    """Return whether the store declares that every read sees all commits so far, whichever process made them."""
+    return getattr(store, "is_strongly_consistent", False)
+
+
 async def read_latest(store: Store, partition: str, id: str) -> Document | None:
     """Read the current document, whichever process wrote it. Use this if no conditional write checks the result."""
     return await store.read(partition, id, bookmark=await latest_bookmark(store, partition))

@@ -9,12 +9,13 @@ import threading
 import time
 from dataclasses import replace
 from datetime import timedelta
+from unittest.mock import patch
 from uuid import uuid4
 
 import azure.functions as func
 import pytest
 from aiohttp import web
-from azure.data.tables.aio import TableServiceClient
+from azure.data.tables.aio import TableClient, TableServiceClient
 
 from shared.app import IdempotentApp, Runtime
 from shared.app.wiring.clients import AzureClients
@@ -74,7 +75,7 @@ async def storage(azurite, monkeypatch):
             await asyncio.to_thread(storage.app._runner.close)
 
 
-async def test_the_table_is_created_on_first_use_and_each_call_costs_two_requests(storage, azurite):
+async def test_the_table_is_created_on_first_use_and_an_expected_copy_costs_one_request(storage, azurite):
     work = storage.app.once("work", identity=str)(lambda id: uuid4().hex)
     await asyncio.to_thread(work, "first")
     async with TableServiceClient.from_connection_string(azurite) as tables:
@@ -84,7 +85,27 @@ async def test_the_table_is_created_on_first_use_and_each_call_costs_two_request
     storage.requests = 0
     result = await asyncio.to_thread(work, "a")
     assert storage.requests == 2
-    assert (await asyncio.to_thread(work, "a"), storage.requests) == (result, 4)
+    assert (await asyncio.to_thread(work, "a"), storage.requests) == (result, 3)
+
+
+async def test_a_new_key_needs_no_transaction(storage):
+    work, id = storage.app.once("work", identity=str)(lambda id: uuid4().hex), uuid4().hex
+    with patch.object(
+        TableClient, "submit_transaction", autospec=True, side_effect=TableClient.submit_transaction
+    ) as submit:
+        assert await asyncio.to_thread(work, id) == await asyncio.to_thread(work, id)
+    assert submit.call_count == 0
+
+
+async def test_a_table_that_is_deleted_during_the_call_still_gets_the_result(storage, azurite):
+    @storage.app.once("work", identity=str)
+    async def work(id):
+        async with TableServiceClient.from_connection_string(azurite) as tables:
+            await tables.delete_table("OnceKeys")
+        return uuid4().hex
+
+    id = uuid4().hex
+    assert await work(id) == await work(id)
 
 
 async def test_a_403_names_the_missing_role(storage, caplog):
