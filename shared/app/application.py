@@ -3,7 +3,7 @@
 import logging
 import os
 import threading
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from functools import cached_property
 from pathlib import Path
 from typing import Any, cast
@@ -35,7 +35,7 @@ from .wiring.discovery import (
     read_topology,
 )
 from .wiring.running_app import share_after_import
-from .wiring.runtime import Runtime
+from .wiring.runtime import Runtime, check_declarations
 from .wiring.triggers import functions_for, supply_settlement
 
 _logger = logging.getLogger("idempotency.app")
@@ -121,18 +121,18 @@ class _Registry(ConsumerApi):
         check_distinct(merged.consumers.values())
         for name in merged.once.keys() & merged.consumers.keys():
             raise DeclarationError(f"A consumer and a `once` function are both named {name!r}. Rename the new one.")
-        self._check(merged)
+        self._check(merged, addition)
         self.declarations = merged
 
-    def _check(self, declarations: Declarations) -> None:
-        """Do nothing here. `IdempotentApp` overrides this to validate the declarations of the whole app.
+    def _check(self, declarations: Declarations, addition: Declarations) -> None:
+        """Do nothing here. `IdempotentApp` overrides this to validate the addition as a part of the whole app.
 
         A blueprint holds only some of the declarations, so it cannot be validated on its own.
         """
 
     def _generate(self, *, qualify_timers: bool = False) -> list[FunctionBuilder]:
         declarations = self.declarations
-        _check_complete(declarations)
+        _check_complete(declarations, declarations.consumers)
         if declarations.topology_file and declarations.drift:
             _logger.warning(
                 "topology.json lacks %s. Default settings are assumed."
@@ -200,8 +200,9 @@ class IdempotentApp(_Registry, func.FunctionApp):
     def _default_file(self) -> Path | None:
         return default_topology_file()
 
-    def _check(self, declarations: Declarations) -> None:
-        _check_complete(declarations)
+    def _check(self, declarations: Declarations, addition: Declarations) -> None:
+        """Skip the earlier consumers, or the start would take quadratic time. Indexing checks them all again."""
+        _check_complete(declarations, addition.consumers)
 
 
 class IdempotentBlueprint(_Registry, func.Blueprint):
@@ -258,7 +259,7 @@ class _Builders(list[Any]):
         return iter(self.copy() + self._generate())
 
 
-def _check_complete(declarations: Declarations) -> None:
+def _check_complete(declarations: Declarations, consumers: Iterable[str]) -> None:
     if Service.COSMOS in declarations.services and not declarations.topology.database:
         raise DeclarationError('No Cosmos DB database is set. Pass database="..." to the app or blueprint.')
-    Runtime(declarations, {})  # The `Runtime` constructor validates every consumer, and opens no connection.
+    check_declarations(declarations, consumers)

@@ -1,6 +1,7 @@
 """Tests that decorators register the right Azure functions, and that misuse raises a helpful error at import."""
 
 from datetime import timedelta
+from unittest.mock import patch
 from uuid import UUID, uuid4
 
 import azure.functions as func
@@ -9,6 +10,9 @@ from pydantic import BaseModel, Field
 
 from shared import AfterRejection, Effect, Occurrence, State
 from shared.app import Connections, DeclarationError, IdempotentApp, IdempotentBlueprint, Service, declarations_of
+from shared.app.infrastructure.topology import Topology
+from shared.app.wiring.consumers import ConsumerFactory
+from shared.testing import Harness
 
 from .bank import Deposit, deposit, triggers
 
@@ -92,6 +96,31 @@ def test_conflicts_and_invalid_sources_fail(app, required_options, mistake, fix)
     app.on_queue("deposits", **required_options)(deposit)
     with pytest.raises(DeclarationError, match=fix):
         mistake(app, required_options)
+
+
+def test_a_decorator_builds_only_its_own_consumer(app, required_options):
+    with patch.object(ConsumerFactory, "consumer", autospec=True, side_effect=ConsumerFactory.consumer) as build:
+        for name in "abc":
+            app.on_queue(name, function_name=name, **required_options)(deposit)
+        app.health()
+    assert [call.args[1].name for call in build.call_args_list] == ["a", "b", "c"]
+
+
+def test_a_wrong_consumer_of_a_blueprint_fails_when_it_is_registered(app):
+    blueprint = IdempotentBlueprint()
+    accounts = blueprint.container("accounts", partition_key="/accountId")
+    blueprint.on_queue("deposits", container=accounts, partition="account_id", retention=timedelta(days=1))(deposit)
+    with pytest.raises(DeclarationError, match="Raise retention="):
+        app.register_functions(blueprint)
+
+
+@pytest.mark.parametrize("start", [IdempotentApp.get_functions, Harness], ids=["indexed", "in a harness"])
+def test_a_mistake_that_a_later_declaration_causes_in_a_consumer_fails_at_the_start(app, required_options, start):
+    app.on_queue("deposits", retention=timedelta(days=28), **required_options)(deposit)
+    long_lived = Topology.from_json({"queues": {"deposits": {"defaultMessageTimeToLive": "P90D"}}})
+    app.register_functions(IdempotentBlueprint(topology=long_lived))
+    with pytest.raises(DeclarationError, match="Raise retention="):
+        start(app)
 
 
 @pytest.mark.parametrize("registry", [IdempotentApp, IdempotentBlueprint])

@@ -33,7 +33,7 @@ from ...transports.parking import ParkedEvent, ParkingLot
 from ...transports.service_bus import QueueConsumer, Subscribed, SubscriptionConsumer
 from ..checks.round_trip import problems_of, problems_of_class
 from ..configuration.names import resolve, resolved_topology
-from ..declarations import ConsumerDeclaration, ResourceDeclaration
+from ..declarations import ConsumerDeclaration, Declarations, ResourceDeclaration
 from ..errors import DeclarationError, SettingsError
 from ..handles import Container, Dependency, Table
 from ..http.resources import ModelReader
@@ -135,7 +135,7 @@ class Runtime:
         self.consumers: dict[str, Declared] = (
             {each.consumer.name: each for each in declarations.hand_wired(scope, self.parking, self._telemetry)}
             if declarations.hand_wired
-            else {name: self._consumer(each) for name, each in declarations.consumers.items()}
+            else {name: self._consumer(each) for name, each in self._consumers_to_build().items()}
         )
         try:
             for problem in unread_queues(declarations.consumers.values()):
@@ -294,6 +294,9 @@ class Runtime:
         self.on_close(parking.close)
         return parking
 
+    def _consumers_to_build(self) -> Mapping[str, ConsumerDeclaration]:
+        return self.declarations.consumers
+
     def _consumer(self, declaration: ConsumerDeclaration) -> Declared:
         try:
             consumer = self._factory.consumer(declaration)
@@ -313,7 +316,8 @@ class Runtime:
         from ...relay.relay import OutboxRelay
 
         consumers = [each for each in self.declarations.consumers.values() if each.container.name == container.name]
-        destinations = {to.name: self._factory.destination(to) for each in consumers for to in each.publishes}
+        declared = {to.name: to for each in consumers for to in each.publishes}
+        destinations = {name: self._factory.destination(to) for name, to in declared.items()}
         sender = self._adapters.sender or self.clients.brokers.sender
         relay = OutboxRelay(
             container=container.name,
@@ -338,6 +342,23 @@ class Runtime:
                 if (literal := resolve(name, self.environment)) not in destinations:
                     names[literal] = name
         return names
+
+
+def check_declarations(declarations: Declarations, consumers: Iterable[str]) -> None:
+    """Raise `DeclarationError` for a mistake in the named consumers, or in anything that is not a consumer."""
+    creators = [each.created_by for each in declarations.resources.values() if each.created_by]
+    _PartialRuntime(declarations, {*consumers, *creators})
+
+
+class _PartialRuntime(Runtime):
+    """Builds only some consumers, in order to validate them. It opens no connection, and is never used."""
+
+    def __init__(self, declarations: Declarations, names: set[str]) -> None:
+        self._names = names
+        super().__init__(declarations, {})
+
+    def _consumers_to_build(self) -> Mapping[str, ConsumerDeclaration]:
+        return {name: each for name, each in self.declarations.consumers.items() if name in self._names}
 
 
 def _safe_cause(failure: Exception) -> str:
