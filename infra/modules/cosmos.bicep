@@ -123,8 +123,9 @@ resource diagnostics 'Microsoft.Insights/diagnosticSettings@2021-05-01-preview' 
         enabled: true
       }
       {
+        // This log has a billed row for each key and second. Turn it on only while you look for a hot partition.
         category: 'PartitionKeyRUConsumption'
-        enabled: true
+        enabled: false
       }
     ]
   }

@@ -136,6 +136,13 @@ def test_zone_redundancy_applies_to_plan_storage_and_database():
     assert text(place["isZoneRedundant"]) == "zoneRedundant"
 
 
+def test_cosmos_db_logs_no_row_for_each_key():
+    """With many keys, that log adds a billed row for each message."""
+    logs = at(FILES["cosmos"].the("Microsoft.Insights/diagnosticSettings").body, "properties.logs")
+    enabled = {each["category"]: each["enabled"] for each in logs}
+    assert enabled == {"ControlPlaneRequests": True, "PartitionKeyRUConsumption": False}
+
+
 def test_every_data_service_has_diagnostic_settings():
     scopes = {
         name: [text(one.body["scope"]) for one in FILES[name].made("Microsoft.Insights/diagnosticSettings")]
