@@ -1,7 +1,15 @@
-"""The `dead-letters` command lists, shows, resubmits and discards dead-lettered Service Bus messages."""
+"""The `dead-letters` command lists, shows, resubmits and discards dead letters and poison messages."""
 
 import click
 
 from .failed_messages import ACTIONS
 
-command = click.Group("dead-letters", ACTIONS, help="Messages in Service Bus dead-letter queues.")
+command = click.Group(
+    "dead-letters",
+    ACTIONS,
+    help="""Messages in Service Bus dead-letter queues, or in a poison queue.
+
+    The poison queue of an `@app.once` function's Storage queue is covered only if you name it, as in
+    `--consumer labels-poison`.
+    """,
+)

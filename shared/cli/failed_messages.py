@@ -1,11 +1,12 @@
 """Implements the `list`, `show`, `resubmit` and `discard` subcommands for failed messages.
 
-Two commands share them: `dead-letters` for Service Bus messages, and `parked` for event hub and webhook events.
+Two commands share them: `dead-letters` for Service Bus messages and poison queues, and `parked` for the messages that
+the app has saved in a table.
 """
 
 import asyncio
 from collections import Counter
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Awaitable, Callable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import replace
 from datetime import timedelta
@@ -16,6 +17,7 @@ import click
 
 from ..operations.dev.tracebacks import read_tracebacks
 from ..operations.errors import Gaps, InvalidRequest, ServiceUnavailable
+from ..operations.failed_messages import poison_queues
 from ..operations.failed_messages.causes import cause_of, where_to_look
 from ..operations.failed_messages.edits import Edit
 from ..operations.failed_messages.model import (
@@ -26,13 +28,15 @@ from ..operations.failed_messages.model import (
     displayed,
     open_by_name,
 )
+from ..operations.failed_messages.poison_messages import PoisonMessages
+from ..operations.failed_messages.poison_repair import PoisonRepair
 from ..operations.failed_messages.remedies import next_step
-from ..operations.failed_messages.resubmission import Discard, Resubmission, Result
+from ..operations.failed_messages.resubmission import Discard, Report, Resubmission, Result
 from ..operations.failed_messages.selection import find_selected
 from ..operations.history.message_ids import shortened
 from ..operations.status.report import SOURCES
 from ..operations.stuck_work.pending import Step
-from ..operations.text import age, labelled, tally
+from ..operations.text import age, labelled, shell_words, tally
 from .invocation import ExitCode
 from .operating import Operator, change_options, limit_option, limited, operator_command
 from .progress import Bar
@@ -69,7 +73,7 @@ def _filters[F: Callable[..., Any]](command: F) -> F:
         click.option("--message-id", metavar="ID", help="Select by message id, identity or key."),
         click.option("--cause", metavar="TEXT", help="Select by text in the description, such as an exception's name."),
         click.option("--reason", help="Select by failure reason, such as Malformed."),
-        click.option("--consumer", help="Select by consumer, function or source, or by a queue that has no consumer."),
+        click.option("--consumer", help="Select by consumer, function or source, or by another queue's name."),
         click.argument("names", nargs=-1, callback=lambda _, __, names: frozenset(names)),
     ):
         command = option(command)
@@ -90,21 +94,26 @@ def save(path: Path | None, body: bytes) -> None:
 
 
 @contextmanager
-def listed_by(command: str) -> Iterator[None]:
+def listed_by(command: str, options: Sequence[str] = ()) -> Iterator[None]:
     """Name the command that lists the valid names, if the enclosed code does not find one."""
     try:
         yield
     except NotFound as error:
-        raise _with_hint(error, command) from error
+        raise _with_hint(error, command, options) from error
 
 
-def _with_hint(error: InvalidRequest | ServiceUnavailable, command: str) -> InvalidRequest | ServiceUnavailable:
-    return InvalidRequest(f"{error} `{command} list` shows the names.") if isinstance(error, NotFound) else error
+def _with_hint(
+    error: InvalidRequest | ServiceUnavailable, command: str, options: Sequence[str] = ()
+) -> InvalidRequest | ServiceUnavailable:
+    listing = shell_words((command, "list", *options))
+    return InvalidRequest(f"{error} `{listing}` shows the names.") if isinstance(error, NotFound) else error
 
 
-def _source(operator: Operator) -> FailedMessages:
+def _source(operator: Operator, selection: Selection) -> FailedMessages:
     group = click.get_current_context().parent
-    return SOURCES[str(group and group.command.name)](operator.services)
+    command, services = str(group and group.command.name), operator.services
+    poison_queue = poison_queues.named_in(services, selection) if command == PoisonMessages.command else None
+    return PoisonMessages(services, poison_queue) if poison_queue else SOURCES[command](services)
 
 
 @click.command("list")
@@ -114,18 +123,25 @@ def _source(operator: Operator) -> FailedMessages:
 @operator_command
 async def _list(operator: Operator, limit: int | None, **filters: Any) -> None:
     """List messages, oldest first."""
-    gaps, source = Gaps(), _source(operator)
-    found = await find_selected(operator.services, source, Selection(**filters), gaps, partial=True)
+    gaps, selection = Gaps(), Selection(**filters)
+    source = _source(operator, selection)
+    found = await find_selected(operator.services, source, selection, gaps, partial=True)
     messages = sorted(found, key=lambda each: each.since)
     shown, reasons = limited(operator, messages, limit, gaps), Counter(each.reason for each in messages)
+    count = len(messages)
+    if isinstance(source, PoisonMessages) and selection == Selection(consumer=selection.consumer):
+        count = source.count
     if messages:
         if not operator.out.as_json:
             await _print_list(operator, source, shown, gaps)
         operator.out.line()
-        operator.out.line(f"{len(messages):,} in total: {tally(reasons)}")
+        part = f", of which {len(messages):,} were read" if count > len(messages) else ""
+        operator.out.line(f"{count:,} in total{part}: {tally(reasons)}")
+    elif count:
+        operator.out.line(f"{count:,} in total.")
     elif not gaps.errors:
         operator.out.line("No messages.")
-    operator.finish({"count": len(messages), "reasons": reasons, "messages": shown}, gaps)
+    operator.finish({"count": count, "reasons": reasons, "messages": shown}, gaps)
 
 
 async def _print_list(
@@ -150,8 +166,9 @@ async def _print_list(
 @operator_command
 async def _show(operator: Operator, name: str, body: bool, properties: bool, save_body: Path | None) -> None:
     """Show one message and the recommended action. NAME may also be its message id, identity or key."""
-    source, out = _source(operator), operator.out
-    with listed_by(source.command):
+    source, out = _source(operator, Selection(names=frozenset({name}))), operator.out
+    options = ("--consumer", source.queue.name) if isinstance(source, PoisonMessages) else ()
+    with listed_by(source.command, options):
         message = await open_by_name(source, name)
     save(save_body, message.delivery.body)
     result, values = message.details(), {**message.delivery.headers, **message.delivery.properties}
@@ -169,7 +186,10 @@ async def _show(operator: Operator, name: str, body: bool, properties: bool, sav
     if save_body:
         out.line(f"Saved the body to {save_body}.")
     if not message.failed.state:
-        step = await next_step(operator.services, source, message.failed)
+        if isinstance(source, PoisonMessages):
+            step = await source.next_step(message)
+        else:
+            step = await next_step(operator.services, source, message.failed)
         result["next_step"] = operator.show_step(_after_saving(step) if save_body else step)
     if body:
         result["body"] = message.delivery.body
@@ -227,9 +247,17 @@ async def _resubmit(
         remove_properties=remove_properties,
     )
     audit = await operator.begin_change(why, dry_run=dry_run)
+    source = _source(operator, selection)
+    if isinstance(source, PoisonMessages):
+        if to:
+            raise InvalidRequest("The messages of a poison queue can only go back to their own queue. Omit --to.")
+        repair = PoisonRepair(
+            source=source, audit=audit, selection=selection, edit=edit, beyond_retention=beyond_retention
+        )
+        return await _repair(operator, repair)
     work = Resubmission(
         services=operator.services,
-        source=_source(operator),
+        source=source,
         audit=audit,
         edit=edit,
         beyond_retention=beyond_retention,
@@ -248,7 +276,10 @@ async def _discard(operator: Operator, everything: bool, dry_run: bool, why: str
     """Delete messages without processing them. The audit trail keeps a copy."""
     selection = _selection(filters, everything=everything)
     audit = await operator.begin_change(why, dry_run=dry_run)
-    return await _run(operator, Discard(services=operator.services, source=_source(operator), audit=audit), selection)
+    source = _source(operator, selection)
+    if isinstance(source, PoisonMessages):
+        return await _repair(operator, PoisonRepair(source=source, audit=audit, selection=selection, discards=True))
+    return await _run(operator, Discard(services=operator.services, source=source, audit=audit), selection)
 
 
 ACTIONS = (_list, _show, _resubmit, _discard)
@@ -263,29 +294,50 @@ def _selection(filters: dict[str, Any], *, everything: bool) -> Selection:
 
 
 async def _run(operator: Operator, work: Resubmission | Discard, selection: Selection) -> ExitCode:
-    """Resubmit or discard the selected messages with a progress bar. Print the results even after an interruption."""
-    results, gaps = list[Result](), Gaps()
+    gaps = Gaps()
     messages = await find_selected(operator.services, work.source, selection, gaps)
     gaps.errors = [_with_hint(each, work.source.command) for each in gaps.errors]
+
+    async def change(report: Report) -> bool:
+        if messages or not gaps.errors:
+            await work.run(messages, report)
+        return True
+
+    return await _with_progress(operator, change, len(messages), gaps, dry_run=work.audit is None)
+
+
+async def _repair(operator: Operator, repair: PoisonRepair) -> ExitCode:
+    total = len(repair.selection.names) or await repair.source.length()
+    return await _with_progress(operator, repair.run, total, repair.gaps, dry_run=repair.audit is None)
+
+
+async def _with_progress(
+    operator: Operator, change: Callable[[Report], Awaitable[bool]], total: int, gaps: Gaps, *, dry_run: bool
+) -> ExitCode:
+    """Resubmit or discard messages with a progress bar. Print the results even after an interruption.
+
+    `change` returns whether it has seen every message.
+    """
+    results, is_complete = list[Result](), False
     try:
-        with Bar(len(messages), transient=True) as bar:
+        with Bar(total, transient=True) as bar:
 
             def report(result: Result) -> None:
                 results.append(result)
                 bar.advance(1, 1)
 
-            if messages or not gaps.errors:
-                await work.run(messages, report)
+            is_complete = await change(report)
     except (InvalidRequest, ServiceUnavailable) as error:
         gaps.errors.insert(0, error)
     except asyncio.CancelledError:
-        gaps.errors.insert(0, ServiceUnavailable(f"Interrupted after {len(results):,} of {len(messages):,} messages."))
-    dry_run, counts = work.audit is None, Counter(result.outcome.value for result in results)
+        gaps.errors.insert(0, ServiceUnavailable(f"Interrupted after {len(results):,} of {total:,} messages."))
+    counts = Counter(result.outcome.value for result in results)
     _print(operator, results, dry_run=dry_run)
-    if not messages and not gaps.errors:
+    if not results and not gaps.errors:
         operator.out.line("No messages match.")
     operator.finish({"dry_run": dry_run, "counts": counts, "results": results}, gaps)
-    return ExitCode.OK if all(result.outcome.removes for result in results) else ExitCode.ATTENTION
+    is_done = is_complete and all(result.outcome.removes for result in results)
+    return ExitCode.OK if is_done else ExitCode.ATTENTION
 
 
 def _print(operator: Operator, results: Sequence[Result], *, dry_run: bool) -> None:

@@ -184,6 +184,13 @@ async def find_actions(services: Services, *, max_rows: int | None = None, gaps:
     return sorted(found, key=lambda action: action.at)
 
 
+async def actions_since(services: Services, action: str, since: datetime) -> list[Action]:
+    """Read the entries with this action that commands have written which started after `since`."""
+    where = "PartitionKey ge @start and Action eq @action"
+    rows = services.read_rows(TABLE, where, start=_sortable(since), action=action)
+    return [each async for row in rows for each in _actions(row)]
+
+
 def _actions(row: Mapping[str, Any]) -> Iterator[Action]:
     subjects, failed = json.loads(row["Subjects"]), json.loads(row.get("Failed", "[]"))
     all_terms = json.loads(row["Terms"]) if "Terms" in row else [()] * len(subjects)

@@ -47,7 +47,8 @@ class OnceQueue:
         copy = Copy(message, edit.apply_content(message.delivery))
         if self._source.group:
             return copy, Prediction(Advice.SKIP, f"{_SUBSCRIPTION} Then discard it.")
-        unique = copy_id(copy, self._source.owner)
+        owner = self._source.owner
+        unique = copy_id(copy, owner)
         if id := edit.new_id:
             if await self._why_dropped():  # The queue may have seen the id that the operator chose.
                 id = f"{id[:_MAX_ID_PREFIX]}-{unique[-_SUFFIX:]}"
@@ -56,19 +57,17 @@ class OnceQueue:
         elif risk := await self._why_dropped():
             if not self._ignores_id(copy, unique):
                 needs_id = Prediction(Advice.SKIP, _NEEDS_ID.format(risk), arguments=("--new-id", "ID"))
-                return copy, await self._if_used(message) or needs_id
+                return copy, await refusal_if_used(self._services, owner, message) or needs_id
             id = unique
         copy = replace(copy, delivery=replace(copy.delivery, message_id=id))
         key = self._key_of(copy, id)
-        if not (key and key.digest in message.failed.aliases) and (used := await self._if_used(message)):
+        keeps_key = key and key.digest in message.failed.aliases
+        used = None if keeps_key else await refusal_if_used(self._services, owner, message)
+        if used:
             return copy, used
-        retention = self._services.runtime.declarations.once[self._source.owner].declaration.retention
-        if not beyond_retention and message.failed.since + retention <= datetime.now(UTC):
-            why = (
-                "Older than the retention of its key, so it could run twice. "
-                "If it has not run, resubmit it beyond retention."
-            )
-            return copy, Prediction(Advice.SKIP, why, arguments=("--beyond-retention",))
+        expired = None if beyond_retention else refusal_if_expired(self._services, owner, message.failed)
+        if expired:
+            return copy, expired
         # Even with a finished key it is sent, because the host may have failed to write the function's outputs.
         sent_as = f" as {id}" if edit.new_id else ""
         return copy, Prediction(Advice.SEND, f"It is sent to its queue{sent_as}. A finished key does not run again.")
@@ -83,13 +82,6 @@ class OnceQueue:
         metadata = copy.original.broker_properties
         return once_queues.key_of(self._services, self._source, delivery, sequence_number=0, **metadata)
 
-    async def _if_used(self, message: OpenMessage) -> Prediction | None:
-        """Refuse a copy with another key if the original's key is finished, stopped or claimed."""
-        if not message.key or not (found := await once_keys.marker_of(self._services, self._source.owner, message.key)):
-            return None
-        state = "Its function may have run (see its history)" if found[1].claim else "Its key is finished"
-        return Prediction(Advice.SKIP, f"{state}, and a copy would run again under another key. Discard it.")
-
     async def _why_dropped(self) -> str:
         """Return why the queue might drop a copy with a known id, or an empty string if it would not."""
         if self._drop_risk is None:
@@ -102,6 +94,23 @@ class OnceQueue:
                 except ClientAuthenticationError:
                     self._drop_risk = "only an Azure Service Bus Data Owner can see if the queue detects duplicates"
         return self._drop_risk
+
+
+async def refusal_if_used(services: Services, function: str, message: OpenMessage) -> Prediction | None:
+    """Refuse a copy with another key if the original's key is finished, stopped or claimed."""
+    found = await once_keys.marker_of(services, function, message.key) if message.key else None
+    if not found:
+        return None
+    state = "Its function may have run (see its history)" if found[1].claim else "Its key is finished"
+    return Prediction(Advice.SKIP, f"{state}, and a copy would run again under another key. Discard it.")
+
+
+def refusal_if_expired(services: Services, function: str, message: FailedMessage) -> Prediction | None:
+    retention = services.runtime.declarations.once[function].declaration.retention
+    if message.since + retention > datetime.now(UTC):
+        return None
+    why = "Older than the retention of its key, so it could run twice. If it has not run, resubmit it beyond retention."
+    return Prediction(Advice.SKIP, why, arguments=("--beyond-retention",))
 
 
 def next_step(source: Source, message: FailedMessage) -> Step:

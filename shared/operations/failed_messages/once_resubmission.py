@@ -123,7 +123,7 @@ async def _sender(services: Services, function: Protected) -> AsyncIterator[Send
         if service is Service.STORAGE:
             source = Source(function.declaration.name, Kind.STORAGE_QUEUE, connection=connection)
             client = queue_client(await opened.enter_async_context(connected(services, source)), queue)
-            sender: Sender = StorageQueueSender(client, uses_base64=_uses_base64(function, settings))
+            sender: Sender = StorageQueueSender(client, uses_base64=uses_base64(function, settings))
         else:
             declarations = Declarations(connections=Connections(service_bus=connection))
             clients = AzureClients(declarations, settings, check_all=False, default_credential=services.operator)
@@ -133,7 +133,7 @@ async def _sender(services: Services, function: Protected) -> AsyncIterator[Send
         yield sender
 
 
-def _uses_base64(function: Protected, settings: Mapping[str, str]) -> bool:
+def uses_base64(function: Protected, settings: Mapping[str, str]) -> bool:
     folders = Path(inspect.getfile(function.wrapper)).parents
     folder = next((each for each in folders if (each / "host.json").exists()), None)
     return (read_host_settings(settings, folder) or {}).get("extensions:queues:messageencoding", "").lower() != "none"

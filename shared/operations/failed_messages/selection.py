@@ -13,9 +13,11 @@ from ..environment.consumer_names import consumer_meant
 from ..environment.services import Services, causes
 from ..errors import Gaps, InvalidRequest, choices
 from ..history.message_ids import require_one
-from . import once_queues
+from ..text import with_arguments
+from . import once_queues, poison_queues
 from .dead_letters import DeadLetters
 from .model import FailedMessage, FailedMessages, NotFound, Selection, with_any_id
+from .poison_messages import PoisonMessages
 
 _REASONS = (*map(str, Reason), "MaxDeliveryCountExceeded", "TTLExpiredException")
 """The reasons of this library and of Service Bus. Other code can dead-letter a message with any text."""
@@ -39,6 +41,12 @@ async def find_selected(
     `partial` is for a command that only reads. It accepts the start of a key and an id that several messages have, and
     records a queue that cannot be read in `gaps`. Otherwise, a name that was not found is recorded there as an error.
     """
+    if isinstance(source, PoisonMessages):
+        return await source.find(selection, gaps)
+    poison_queue = poison_queues.named_in(services, selection) if isinstance(source, DeadLetters) else None
+    if poison_queue:
+        problem = f"{poison_queue.name} is a poison queue, which only the command line can read and repair."
+        raise InvalidRequest(with_arguments(problem, poison_queue.listing))
     if selection.message_id:
         candidates = await find_selected(services, source, replace(selection, message_id=None), gaps, partial=partial)
         matching = await _with_id(source, candidates, selection.message_id, gaps, partial=partial)
@@ -150,12 +158,17 @@ async def _find(
             raise
         valid = choices(sorted(name for name, command in commands.items() if command == source.command))
         raise _UnknownConsumer(_unknown_consumer(unknown[0], valid, error)) from error
+    poisoned = [each for each in poison_queues.by_name(services).values() if each.source.owner == selection.consumer]
+    for queue in poisoned:
+        place = f"The host moves a message on which {selection.consumer} keeps failing to a poison queue."
+        gaps.note(with_arguments(place, queue.listing))
     if found or gaps.errors:
         return found
     command = None if selection.consumer in other_names else commands.get(selection.consumer or "")
     if command and command != source.command:
         kind = "parked" if command == "parked" else "dead-lettered"
-        gaps.note(f"The failed messages of {selection.consumer} are {kind}. The command `{command} list` shows them.")
+        which = "rejected" if poisoned else "failed"
+        gaps.note(f"The {which} messages of {selection.consumer} are {kind}. The command `{command} list` shows them.")
     if selection.reason and selection.reason not in _REASONS:
         for usual in _REASONS:
             if usual.casefold() != selection.reason.casefold():

@@ -33,7 +33,7 @@ class StorageQueueSender:
     async def send(self, messages: Sequence[Outgoing]) -> Sequence[Outgoing]:
         """Send the first message. Raises `InvalidRequest` or `ServiceUnavailable`."""
         try:
-            await self._client.send_message(self._text(messages[0].body))
+            await self._client.send_message(stored_text(messages[0].body, uses_base64=self._base64))
         except AzureError as error:
             raise ServiceUnavailable(f"The Storage queue failed: {first_line(error)}. Check its connection.") from error
         return messages[:1]
@@ -41,13 +41,16 @@ class StorageQueueSender:
     async def close(self) -> None:
         await self._client.close()
 
-    def _text(self, body: bytes) -> str:
-        stored = base64.b64encode(body) if self._base64 else body
-        if len(stored) > _MAX_BYTES:
-            limit = "48 KiB before base64 encoding" if self._base64 else "64 KiB"
-            raise InvalidRequest(f"The message has {len(body):,} bytes, but a Storage queue takes at most {limit}.")
-        if _NOT_IN_XML.search(text := stored.decode(errors="surrogateescape")):
-            raise InvalidRequest(
-                'host.json sets messageEncoding to "none", so the message must be UTF-8 without control characters.'
-            )
-        return text
+
+def stored_text(body: bytes, *, uses_base64: bool) -> str:
+    """Encode a body as the host expects it. Raises `InvalidRequest` if a Storage queue cannot take it."""
+    stored = base64.b64encode(body) if uses_base64 else body
+    if len(stored) > _MAX_BYTES:
+        limit = "48 KiB before base64 encoding" if uses_base64 else "64 KiB"
+        raise InvalidRequest(f"The message has {len(body):,} bytes, but a Storage queue takes at most {limit}.")
+    text = stored.decode(errors="surrogateescape")
+    if _NOT_IN_XML.search(text):
+        raise InvalidRequest(
+            'host.json sets messageEncoding to "none", so the message must be UTF-8 without control characters.'
+        )
+    return text

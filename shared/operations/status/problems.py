@@ -17,6 +17,7 @@ from ..environment.insights import NoTelemetry
 from ..environment.services import Services
 from ..environment.sources import Kind, Source, sources_of
 from ..errors import InvalidRequest, ServiceUnavailable, gather
+from ..failed_messages import poison_queues
 from ..failed_messages.grouping import pattern_of
 from ..stuck_work.outbox import foreign_owner
 from ..stuck_work.pending import Step
@@ -151,16 +152,15 @@ class Inspection:
         # If the store cannot be read, it is probably the cause, and the recent failures are shown as they were logged.
         recent = [each for each in logs if each.latest.last >= max(backlog.cleared_until, self.now - RECENT)]
         failing, found = await self.checked(owner, checking, recent), []
-        if poisoned := backlog.poisoned:
+        poisoned = backlog.poisoned
+        poison_queue = poison_queues.of_source(services, source) if poisoned else None
+        if poisoned and poison_queue:
             limit = self._host.get("extensions:queues:maxdequeuecount", "5")
             spent = [each for each in logs if each not in failing or str(each.attempt) == limit]
             failing = [each for each in failing if each not in spent]
             causes = ", ".join(sorted({each.telling.cause for each in spent})[:3])
-            advice = (
-                f"Fix the cause, which is in the app's log. Then move the messages back to {source.entity} with Move "
-                "Messages in Azure Storage Explorer, or send them again and delete them from the poison queue."
-            )
-            step = replace(_step(FAILING, spent[0].latest.message_id if spent else ""), advice=advice)
+            explaining = _step(FAILING, spent[0].latest.message_id if spent else "").arguments
+            step = poison_queue.next_step(() if explaining == _DOCTOR else explaining)
             text = f"{causes}. {poisoned.text}" if causes else poisoned.text
             found.append(Problem(owner, POISONED, poisoned.count, poisoned.since, text, step))
         problems = list(_by_cause(source, failing))

@@ -12,6 +12,7 @@ from azure.servicebus import ServiceBusMessageState, ServiceBusReceivedMessage
 from azure.servicebus._common import mgmt_handlers
 from azure.servicebus._common.constants import REQUEST_RESPONSE_PEEK_OPERATION
 from azure.servicebus.exceptions import MessagingEntityNotFoundError, ServiceBusAuthenticationError
+from azure.storage.queue import QueueMessage
 from azure.storage.queue.aio import QueueClient
 
 from ...app import Service
@@ -21,6 +22,7 @@ from ...network.http_client import SdkSession
 from ..environment.services import Services, causes
 from ..environment.sources import Kind, Source, connected
 from ..errors import InvalidRequest
+from ..failed_messages import poison_queues
 from ..failed_messages.encoded_messages import keeping_content
 from ..project.entity_paths import service_bus_for
 from . import backlog
@@ -61,7 +63,7 @@ async def backlog_of(services: Services, source: Source, now: datetime) -> Backl
                 for each in head.messages
                 if each.failed_deliveries >= _REDELIVERED
             ],
-            poisoned=await _poisoned(broker, source) if source.kind is Kind.STORAGE_QUEUE else None,
+            poisoned=await _poisoned(services, broker, source, now) if source.kind is Kind.STORAGE_QUEUE else None,
         )
         if source.kind is Kind.STORAGE_QUEUE and not head.is_complete:  # A message that is being retried is invisible.
             found = replace(found, cleared_until=NEVER)
@@ -91,8 +93,9 @@ async def first_active(services: Services, source: Source, limit: int) -> list[S
 
 async def _head(broker: Services, source: Source) -> Head:
     if source.kind is Kind.STORAGE_QUEUE:
-        messages, count = await _storage_queue(broker, source.entity)
-        return Head(messages, count <= len(messages))
+        messages, count = await peek_storage_queue(broker, source.entity)
+        queued = [Queued(each.id, each.inserted_on or NEVER, each.dequeue_count or 0) for each in messages]
+        return Head(queued, count <= len(messages))
     try:
         return await _service_bus(broker, source)
     except InvalidRequest as error:  # Service Bus also reports a missing entity as a failed authentication.
@@ -102,10 +105,20 @@ async def _head(broker: Services, source: Source) -> Head:
         raise
 
 
-async def _poisoned(broker: Services, source: Source) -> Waiting | None:
-    messages, count = await _storage_queue(broker, name := f"{source.entity}-poison")
-    since = min((each.since for each in messages), default=None)
-    return Waiting(since, count, f"{counted(count, 'message')} in {name}.") if since else None
+async def _poisoned(services: Services, broker: Services, source: Source, now: datetime) -> Waiting | None:
+    queue = poison_queues.of_source(services, source)
+    if queue is None:
+        return None
+    messages, count = await peek_storage_queue(broker, queue.entity)
+    if not count:
+        return None
+    text = f"{counted(count, 'message')} in {queue.entity}."
+    expiries = list(filter(None, map(expiry_of, messages)))
+    if expiries:
+        text += f" The oldest expires at {min(expiries):%Y-%m-%d %H:%M} UTC, and is then lost."
+    elif not messages:
+        text += " All are hidden, because something is reading the queue."
+    return Waiting(min((each.inserted_on or now for each in messages), default=now), count, text)
 
 
 async def _service_bus(broker: Services, source: Source) -> Head:
@@ -161,7 +174,7 @@ async def _peeking(
             await link.close()
 
 
-async def _storage_queue(broker: Services, name: str) -> tuple[list[Queued], int]:
+async def peek_storage_queue(broker: Services, name: str) -> tuple[list[QueueMessage], int]:
     """Return the first visible messages, and the number of all messages.
 
     A missing queue counts as empty. The host creates a poison queue on first use, but never a trigger's queue.
@@ -170,8 +183,14 @@ async def _storage_queue(broker: Services, name: str) -> tuple[list[Queued], int
         with suppress(ResourceNotFoundError):
             count = (await queue.get_queue_properties()).approximate_message_count or 0
             messages = await queue.peek_messages(_PAGE)
-            return [Queued(each.id, each.inserted_on or NEVER, each.dequeue_count or 0) for each in messages], count
+            return messages, max(count, len(messages))
     return [], 0
+
+
+def expiry_of(message: QueueMessage) -> datetime | None:
+    """The service gives a message that never expires a date in the year 9999."""
+    expiry = message.expires_on
+    return expiry if expiry and expiry.year < ALWAYS.year else None
 
 
 def queue_client(broker: Services, name: str) -> QueueClient:

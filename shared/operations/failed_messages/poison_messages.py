@@ -1,0 +1,206 @@
+"""Peeks at the messages of a poison queue, and decides whether each can go back to its function.
+
+The host copies only a message's text to the poison queue. It records no reason, and the copy has a new id.
+"""
+
+import base64
+import re
+from collections.abc import AsyncGenerator, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, field
+from datetime import UTC, datetime
+from uuid import uuid4
+
+from azure.functions.queue import QueueMessage as Triggered
+from azure.storage.queue import QueueMessage
+
+from ...app.once import messages
+from ...idempotency import DeduplicationKey, Delivery, Reason, Rejection
+from ..environment.services import Services
+from ..environment.sources import connected
+from ..errors import Gaps, InvalidRequest
+from ..status.backlog import ALWAYS, NEVER, counted
+from ..status.queues import expiry_of, peek_storage_queue
+from ..stuck_work.pending import IRREVERSIBLE, NO_LONGER_NEEDED, WHY, Step, saving_body
+from ..text import moment
+from .model import FailedMessage, NotFound, OpenMessage, Selection
+from .once_dead_letters import refusal_if_expired, refusal_if_used
+from .once_resubmission import uses_base64
+from .poison_queues import PoisonQueue
+from .prediction import Advice, Prediction
+
+PAGE = 32
+"""The most messages that a Storage queue returns for one request. A peek always begins with the first message."""
+HIDDEN = "Another command may be working on the queue. After a command was killed, they return within a minute."
+_FAILED = "The host gave up on it. The cause is in the app's log."
+_NOT_BASE64 = "It is not base64, which the host expects, so the function was not called."
+_ENCODE = (
+    'If all producers send plain text, set messageEncoding to "none" in host.json, and deploy. '
+    "Otherwise resubmit it with a body, which is then encoded."
+)
+_MAY_RUN_TWICE = "so a copy, which gets a new id, could run twice. If it has not run, resubmit it beyond retention."
+
+
+@dataclass(frozen=True, slots=True)
+class Poisoned:
+    id: str
+    text: str = field(repr=False)
+    """The message as it is stored."""
+    opened: OpenMessage
+    """Its body is the decoded text, or the stored text if that cannot be decoded."""
+    was_received: bool
+    """Whether an earlier command has had it, and may have sent a copy."""
+
+    @property
+    def name(self) -> str:
+        return self.opened.failed.name
+
+
+class PoisonMessages:
+    """The `FailedMessages` of one poison queue. It only peeks; `PoisonRepair` changes the queue."""
+
+    command = "dead-letters"
+
+    def __init__(self, services: Services, queue: PoisonQueue) -> None:
+        self.services = services
+        self.queue = queue
+        self.count = 0
+        """The number of all messages at the last peek, including hidden ones."""
+        self._function = services.runtime.declarations.once[queue.source.owner]
+        self.uses_base64 = uses_base64(self._function, services.target.settings)
+        self._peeked: dict[str, Poisoned] = {}
+
+    async def length(self) -> int:
+        await self._first_page()
+        return self.count
+
+    async def peek(self, selection: Selection, gaps: Gaps) -> list[Poisoned]:
+        """Return the selected messages among the first visible ones, and note in `gaps` if the queue has more."""
+        entity, page = self.queue.entity, await self._first_page()
+        if self.count > len(page) == PAGE:
+            gaps.note(
+                f"Only the first {PAGE} of the {self.count:,} messages in {entity} were read, because a Storage queue "
+                "shows no more. Without --dry-run, `resubmit` and `discard` go through all of them."
+            )
+        elif self.count > len(page):
+            gaps.note(f"{entity} has {counted(self.count - len(page), 'hidden message')}. {HIDDEN}")
+        if self.queue.reader:
+            gaps.note(self.queue.read_by_app)
+        found = [self.read(each, was_received=bool(each.dequeue_count)) for each in page]
+        self._peeked = {each.name: each for each in found}
+        now = datetime.now(UTC)
+        return [each for each in found if selection.matches(each.opened.failed, now)]
+
+    async def find(self, selection: Selection, gaps: Gaps | None = None) -> Sequence[FailedMessage]:
+        """Without `gaps`, a name that may be among the unread messages raises `NotFound`, which says so."""
+        unread = gaps or Gaps()
+        found = await self.peek(selection, unread)
+        if not gaps and not found and selection.names:
+            raise NotFound(" ".join([f"Not found: {', '.join(sorted(selection.names))}.", *unread.notes]))
+        return [each.opened.failed for each in found]
+
+    async def identified(self, messages: Sequence[FailedMessage], gaps: Gaps | None = None) -> Sequence[FailedMessage]:  # noqa: ARG002
+        return messages
+
+    def is_name(self, text: str) -> bool:
+        return text.rpartition(":")[0] == self.queue.name
+
+    async def open(self, messages: Sequence[FailedMessage], *, lock: bool) -> AsyncGenerator[Sequence[OpenMessage]]:  # noqa: ARG002
+        yield [self._peeked[each.name].opened for each in messages]
+
+    def read(self, message: QueueMessage, *, was_received: bool) -> Poisoned:
+        text = message.content or ""
+        decoded = _decoded(text) if self.uses_base64 else text.encode()
+        body = text.encode() if decoded is None else decoded
+        key = None if decoded is None else self._lasting_key(body)
+        source, expiry = self.queue.source.entity, expiry_of(message)
+        failed = FailedMessage(
+            name=f"{self.queue.name}:{message.id}",
+            consumer=self.queue.name,
+            source=source,
+            reason=Reason.MALFORMED if decoded is None else Reason.FAILED,
+            description=_NOT_BASE64 if decoded is None else _FAILED,
+            message_id=key.text if key else None,
+            since=message.inserted_on or NEVER,
+            body_bytes=len(body),
+            aliases=frozenset({key.text, key.digest} if key else ()),
+            keys=frozenset({key.digest} if key else ()),
+        )
+        opened = OpenMessage(
+            failed=failed,
+            delivery=Delivery(source=source, message_id=failed.message_id, body=body),
+            remove=_refuse_removal,
+            broker_properties={"expires": f"{moment(expiry)} UTC"} if expiry else {},
+            key=key.digest if key else None,
+        )
+        return Poisoned(message.id, text, opened, was_received)
+
+    async def predict(
+        self, message: OpenMessage, new_body: bytes | None = None, *, beyond_retention: bool = False
+    ) -> Prediction:
+        failed, owner = message.failed, self.queue.source.owner
+        if failed.reason == Reason.MALFORMED and new_body is None:
+            return Prediction(Advice.SKIP, f"{_NOT_BASE64} {_ENCODE}", arguments=(self.command, "show", failed.name))
+        body = message.delivery.body if new_body is None else new_body
+        key = self._lasting_key(body)
+        if key is None or key.digest != message.key:
+            used = await refusal_if_used(self.services, owner, message)
+            if used:
+                return used
+        if not beyond_retention:
+            if key is None:
+                problem = "depends on its id" if self._key_of(body, NEVER) else "cannot be computed here"
+                why = f"Its key {problem}, {_MAY_RUN_TWICE}"
+                return Prediction(Advice.SKIP, why, arguments=("--beyond-retention",))
+            expired = refusal_if_expired(self.services, owner, failed)
+            if expired:
+                return expired
+        # Even with a finished key it is sent, because the host may have failed to write the function's outputs.
+        finished = " A finished key does not run again." if key else ""
+        return Prediction(Advice.SEND, f"It is sent to {failed.source}.{finished}")
+
+    async def next_step(self, message: OpenMessage) -> Step:
+        if self.queue.reader:
+            return self.queue.next_step()
+        name = message.failed.name
+        resubmit = (self.command, "resubmit", name)
+        discard = Step(NO_LONGER_NEEDED, (self.command, "discard", name, *WHY))
+        if message.failed.reason == Reason.MALFORMED:
+            saving = saving_body(self.command, name)
+            return Step(_ENCODE, (*resubmit, "--body", "FILE", *WHY), discard, preparation=saving)
+        prediction = await self.predict(message)
+        if prediction.advice is Advice.SEND:
+            return Step("Fix the cause, which is in the app's log.", (*resubmit, *WHY))
+        anyway = Step(f"{prediction.why} {IRREVERSIBLE}", (*resubmit, "--beyond-retention", *WHY), discard)
+        return Step("Find out whether its work was done.", (self.command, "show", name, "--body"), anyway)
+
+    async def _first_page(self) -> list[QueueMessage]:
+        async with connected(self.services, self.queue.source) as broker:
+            page, self.count = await peek_storage_queue(broker, self.queue.entity)
+        return page
+
+    def _lasting_key(self, body: bytes) -> DeduplicationKey | None:
+        """Return the key that every message with this body has, whatever its id and time."""
+        key = self._key_of(body, NEVER)
+        return key if key == self._key_of(body, ALWAYS) else None
+
+    def _key_of(self, body: bytes, inserted_at: datetime) -> DeduplicationKey | None:
+        """Return None if `identity` fails, or if it receives something other than the trigger's message."""
+        if self._function.parameter not in self._function.bindings:
+            return None
+        message = Triggered(id=str(uuid4()), body=body, dequeue_count=1, insertion_time=inserted_at)  # type: ignore[no-untyped-call]
+        with suppress(Rejection):
+            return messages.key_of(self._function.declaration, message)
+        return None
+
+
+def _decoded(text: str) -> bytes | None:
+    """Like the host, ignore white space."""
+    try:
+        return base64.b64decode(re.sub(r"[ \t\r\n]", "", text), validate=True)
+    except ValueError:
+        return None
+
+
+async def _refuse_removal(state: str, *, is_edited: bool = False) -> None:  # noqa: ARG001
+    raise InvalidRequest("A message of a poison queue must be received before it can be removed.")

@@ -1,0 +1,456 @@
+"""The `dead-letters` commands on the poison queue of a `once` function, with the real SDK and Azurite."""
+
+import asyncio
+import base64
+import importlib
+import json
+import re
+import shlex
+import sys
+from collections import Counter
+from contextlib import suppress
+from datetime import timedelta
+from email.utils import format_datetime, parsedate_to_datetime
+from itertools import count
+
+import azure.functions as func
+import pytest
+from aiohttp.test_utils import TestClient, TestServer
+from azure.core.exceptions import HttpResponseError
+from azure.core.pipeline.transport import AioHttpTransport
+from azure.data.tables.aio import TableServiceClient
+from azure.storage.queue import QueueServiceClient
+
+from shared.console.server import site
+from shared.operations.audit.trail import Audit
+from shared.operations.environment.services import Services
+from shared.operations.environment.target import Target
+from shared.operations.errors import InvalidRequest, ServiceUnavailable
+from shared.operations.failed_messages import poison_queues, poison_receiver
+from shared.operations.failed_messages.model import Selection
+from shared.operations.failed_messages.poison_messages import PoisonMessages
+from shared.operations.failed_messages.poison_repair import PoisonRepair
+from tests.console.test_console import Operator
+from tests.support.terminal import WHY, Terminal, with_reason
+
+APP = """
+from datetime import timedelta
+
+import azure.functions as func
+
+from shared.app import IdempotentApp
+
+app = IdempotentApp()
+printed = []
+
+def by_body(message):
+    return message.get_json()["id"]
+
+@app.queue_trigger("message", "%Labels%", "Queues")
+@app.once("label", identity=by_body)
+def print_label(message: func.QueueMessage):
+    printed.append(by_body(message))
+
+@app.queue_trigger("message", "ids", "Queues")
+@app.once("by-id", identity=lambda message: message.id)
+def by_id(message: func.QueueMessage): ...
+
+@app.queue_trigger("message", "old", "Queues")
+@app.once("brief", identity=by_body, retention=timedelta(microseconds=1))
+def brief(message: func.QueueMessage): ...
+
+@app.once("helper", identity=str)
+def helper(id): ...
+
+@app.queue_trigger("message", "helped", "Queues")
+def helped(message: func.QueueMessage):
+    helper(message.id)
+
+@app.queue_trigger("message", "watched", "Queues")
+@app.once("watch", identity=by_body)
+def watch(message: func.QueueMessage): ...
+
+@app.queue_trigger("message", "Watched-Poison", "Queues")
+def report_failure(message: func.QueueMessage): ...
+"""
+POISON = "labels-poison"
+LABELS = ("--consumer", POISON)
+SEND = AioHttpTransport.send
+ENCODINGS = pytest.mark.parametrize("shop", ["base64", "none"], indirect=True)
+
+
+def label(id):
+    return json.dumps({"id": str(id), "to": "Zoë <&> \n"}, ensure_ascii=False, indent=1).encode()
+
+
+class Shop:
+    """The app and its queues. It sees every request of the commands, which use the SDK's async clients."""
+
+    def __init__(self, module, cli, queues, encoding):
+        self.module, self.cli, self.queues, self.encoding = module, cli, queues, encoding
+        self.services = Services.of(module.app, Target("the test", cli.settings))
+        self.requests = []
+        self.intercept = None
+        self.clock_lead = timedelta(seconds=1)
+        """Added to the service's clock, so that no test waits for its messages to be a second old."""
+        self._receipts = {}
+
+    def text(self, body):
+        return base64.b64encode(body).decode() if self.encoding == "base64" else body.decode()
+
+    def add(self, *texts, queue=POISON):
+        return [f"{queue}:{self.queues.get_queue_client(queue).send_message(each).id}" for each in texts]
+
+    def poison(self, *ids, queue=POISON):
+        return self.add(*(self.text(label(id)) for id in ids), queue=queue)
+
+    def take(self, queue):
+        client = self.queues.get_queue_client(queue)
+        messages = list(client.receive_messages(messages_per_page=32, visibility_timeout=600))
+        client.clear_messages()
+        return messages
+
+    def texts(self, queue):
+        return sorted(each.content for each in self.take(queue))
+
+    def length(self, queue=POISON):
+        return self.queues.get_queue_client(queue).get_queue_properties().approximate_message_count
+
+    def end_periods(self):
+        """Do what a minute does to the messages that a command has hidden."""
+        for id, receipt in self._receipts.items():
+            with suppress(HttpResponseError):
+                self.queues.get_queue_client(POISON).update_message(id, receipt, visibility_timeout=0)
+        self._receipts.clear()
+
+    async def run_function(self):
+        for message in self.take("labels"):
+            body = base64.b64decode(message.content) if self.encoding == "base64" else message.content.encode()
+            function = self.module.app.get_functions()[0].get_user_function()
+            await asyncio.to_thread(function, message=func.QueueMessage(id=message.id, body=body))
+
+    async def repair(self, *, discards):
+        """Run one operator's command without the terminal, which two cannot share."""
+        source = PoisonMessages(self.services, poison_queues.by_name(self.services)[POISON])
+        audit = await Audit.begin(self.services, "A test.")
+        repair, results = PoisonRepair(source=source, audit=audit, selection=Selection(), discards=discards), []
+        is_complete = await repair.run(results.append)
+        return results, repair.gaps.notes, is_complete
+
+    async def send(self, transport, request, **options):
+        async def forward():
+            response = await SEND(transport, request, **options)
+            self._observe(request, response)
+            return response
+
+        self.requests.append(request)
+        return await (self.intercept(request, forward) if self.intercept else forward())
+
+    def _observe(self, request, response):
+        if "comp=metadata" in request.url:
+            now = parsedate_to_datetime(response.headers["Date"]) + self.clock_lead
+            response.headers["Date"] = format_datetime(now, usegmt=True)
+        elif request.method == "GET" and f"/{POISON}/messages" in request.url:
+            pairs = re.findall(r"<MessageId>(.*?)<.*?<PopReceipt>(.*?)<", response.text(), re.DOTALL)
+            self._receipts.update(pairs)
+        elif "x-ms-popreceipt" in response.headers:
+            self._receipts[re.search(r"/messages/([^?]+)", request.url)[1]] = response.headers["x-ms-popreceipt"]
+
+
+def is_copy(request):
+    return request.method == "POST" and "/labels/messages" in request.url
+
+
+@pytest.fixture
+async def shop(azurite, tmp_path, monkeypatch, request):
+    encoding = getattr(request, "param", "base64")
+    host = {"version": "2.0", "extensions": {"queues": {"messageEncoding": encoding}}}
+    (tmp_path / "host.json").write_text(json.dumps(host))
+    (tmp_path / "label_shop.py").write_text(APP)
+    settings = {"AzureWebJobsStorage": azurite, "Queues": azurite, "Labels": "Labels"}
+    for name, value in settings.items():
+        monkeypatch.setenv(name, value)
+    monkeypatch.syspath_prepend(tmp_path)
+    module = importlib.import_module("label_shop")
+    async with TableServiceClient.from_connection_string(azurite) as tables:
+        async for table in tables.list_tables():
+            await tables.delete_table(table.name)
+    names = [name + suffix for name in ("labels", "ids", "old", "helped", "watched") for suffix in ("", "-poison")]
+    with QueueServiceClient.from_connection_string(azurite) as queues:
+        for name in names:
+            queues.create_queue(name)
+        shop = Shop(module, Terminal(tmp_path, settings, "label_shop:app"), queues, encoding)
+        monkeypatch.setattr(AioHttpTransport, "send", lambda *arguments, **options: shop.send(*arguments, **options))
+        yield shop
+        for name in names:
+            with suppress(HttpResponseError):
+                queues.delete_queue(name)
+    await shop.services.close()
+    del sys.modules["label_shop"]
+    if module.app._runner:
+        await asyncio.to_thread(module.app._runner.close)
+
+
+@ENCODINGS
+async def test_following_only_the_printed_commands_repairs_a_poison_queue(shop, tmp_path):
+    shop.poison(*range(40), 0)
+    shop.add(label("plain").decode())  # With base64, the host moves it without calling the function.
+
+    async def follow(output):
+        """Run the commands of the first step, and then any command that a result names."""
+        step = output.partition("Or:")[0]
+        for line in re.findall(r"^ +idempotent-consumers (.+)", step, re.MULTILINE):
+            placeholders = {"REASON": WHY[1], "FILE": tmp_path / "body"}
+            ran = await shop.cli(*(placeholders.get(word, word) for word in shlex.split(line)))
+            for named in re.findall(r"`(dead-letters show [^`]+)`", " ".join(ran.out.split())):
+                await follow((await shop.cli(*named.split())).out)
+
+    status = await shop.cli("status")
+    assert re.search(r"42 messages in labels-poison\. The oldest expires at 20\d\d-", " ".join(status.out.split()))
+    await follow(status.out)
+    await shop.run_function()
+    assert Counter(shop.module.printed) == Counter([*map(str, range(40)), "plain"])
+    assert (await shop.cli.json("status"))["groups"] == []
+
+
+@ENCODINGS
+async def test_reading_and_dry_runs_only_peek_and_say_what_they_did_not_see(shop):
+    first, *_, last = shop.poison(*range(34))
+    listed = await shop.cli.json("dead-letters", "list", *LABELS)
+    assert (listed["count"], len(listed["messages"]), listed["messages"][0]["message_id"]) == (34, 32, "0")
+    assert "first 32 of the 34" in listed["notes"][0]
+    shown = await shop.cli.json("dead-letters", "show", first, "--body")
+    assert base64.b64decode(shown["body"]["base64"]) == label(0)
+    assert shown["next_step"]["arguments"][:3] == ["dead-letters", "resubmit", first]
+    assert "first 32 of the 34" in (await shop.cli("dead-letters", "show", last)).err
+    for action in ("resubmit", "discard"):
+        planned = await shop.cli.json("dead-letters", action, *LABELS, "--dry-run")
+        assert (len(planned["results"]), planned["notes"]) == (32, listed["notes"])
+    assert {each.method for each in shop.requests} == {"GET"}
+    assert [each.dequeue_count for each in shop.take(POISON)] == [1] * 34
+
+
+async def test_the_queue_is_covered_only_if_it_is_named(shop):
+    [name] = shop.poison(1)
+    for action in ("resubmit", "discard"):
+        assert (await shop.cli.json("dead-letters", action, "--all", *WHY))["results"] == []
+    for command in (("dead-letters", "list"), ("dead-letters", "discard", *WHY), ("parked", "list")):
+        for consumer in ("label", "print_label"):
+            notes = (await shop.cli.json(*command, "--consumer", consumer))["notes"]
+            assert "`dead-letters list --consumer labels-poison`" in notes[0]
+    assert "nothing else" in (await shop.cli("dead-letters", "discard", name, "orders:1", *WHY)).err
+    assert shop.length() == 1
+
+
+async def test_a_queue_that_the_host_has_not_created_is_empty(shop):
+    shop.queues.delete_queue(POISON)
+    assert (await shop.cli.json("dead-letters", "list", *LABELS))["count"] == 0
+    assert (await shop.cli.json("dead-letters", "resubmit", *LABELS, *WHY))["results"] == []
+
+
+async def test_a_queue_that_the_app_reads_is_not_changed(shop):
+    shop.poison(1, queue="watched-poison")
+    [group] = (await shop.cli.json("status", code=1))["groups"]
+    assert "report_failure reads watched-poison" in group["next_step"]["advice"]
+    for action in ("resubmit", "discard"):
+        refused = await shop.cli.json("dead-letters", action, "--consumer", "watched-poison", *WHY, code=2)
+        assert "report_failure reads watched-poison" in refused["error"]
+    assert [each.dequeue_count for each in shop.take("watched-poison")] == [1]
+
+
+@ENCODINGS
+async def test_a_copy_has_the_stored_text_or_the_encoded_body_and_never_expires(shop, tmp_path):
+    stored = f" {shop.text(label(1))}\n"
+    [edited], _ = shop.poison(2), shop.add(stored)
+    (body := tmp_path / "body").write_bytes(label(3))
+    await shop.cli.json("dead-letters", "resubmit", edited, "--body", body, *WHY)
+    await shop.cli.json("dead-letters", "resubmit", *LABELS, *WHY)
+    copies = shop.take("labels")
+    assert [(each.content, each.expires_on.year) for each in copies] == [(shop.text(label(3)), 9999), (stored, 9999)]
+    assert (await shop.cli.json("audit", "show", edited))["original"]["encoded_text"] == shop.text(label(2))
+    [action] = (await shop.cli.json("audit", "list", "1"))["actions"]
+    assert (action["action"], action["outcome"], shop.length()) == ("Resubmitted", "succeeded", 0)
+
+
+async def test_other_edits_and_a_body_that_does_not_fit_are_refused(shop, tmp_path):
+    [name] = shop.poison(1)
+    (large := tmp_path / "large").write_bytes(b"x" * 50_000)
+    for arguments, problem in (
+        ((name, "--new-id", "2"), "only possible edit"),
+        ((name, "--property", "a=b"), "only possible edit"),
+        ((name, "--to", "other"), "Omit --to"),
+        ((name, "--body", large), "48 KiB"),
+        ((*LABELS, "--body", large), "by its name"),
+    ):
+        assert problem in (await shop.cli("dead-letters", "resubmit", *arguments, *WHY)).err
+    assert [each.dequeue_count for each in shop.take(POISON)] == [1]
+
+
+async def test_an_edit_cannot_give_finished_work_another_key(shop, tmp_path):
+    shop.poison(1, queue="labels")
+    await shop.run_function()
+    [name] = shop.poison(1)
+    (body := tmp_path / "body").write_bytes(label(2))
+    [result] = (await shop.cli.json("dead-letters", "resubmit", name, "--body", body, *WHY, code=1))["results"]
+    assert ("Its key is finished" in result["detail"], shop.length("labels")) == (True, 0)
+
+
+@pytest.mark.parametrize(
+    ("queue", "why"), [("ids", "depends on its id"), ("helped", "cannot be computed"), ("old", "Older than")]
+)
+async def test_a_message_that_could_run_twice_needs_beyond_retention(shop, queue, why):
+    [name] = shop.poison(1, queue=f"{queue}-poison")
+    [result] = (await shop.cli.json("dead-letters", "resubmit", name, *WHY, code=1))["results"]
+    assert (why in result["detail"], shop.length(queue)) == (True, 0)
+    step = (await shop.cli.json("dead-letters", "show", name))["next_step"]
+    assert step["arguments"][1] == "show"
+    await shop.cli.json(*with_reason(step["otherwise"]["arguments"]))
+    assert (shop.length(queue), shop.length(f"{queue}-poison")) == (1, 0)
+
+
+async def test_a_message_that_fails_again_is_sent_only_once(shop):
+    shop.poison(1)
+    shop.clock_lead = timedelta()
+    await asyncio.sleep(1)  # The service's times have whole seconds.
+
+    async def fail_at_once(request, forward):
+        response = await forward()
+        if is_copy(request) and shop.length("labels") < 5:
+            shop.poison(1)
+        return response
+
+    shop.intercept = fail_at_once
+    ran = await shop.cli.json("dead-letters", "resubmit", *LABELS, *WHY)
+    assert (ran["counts"], shop.length("labels"), len(shop.take(POISON))) == ({"resubmitted": 1}, 1, 1)
+    assert "arrived after" in ran["notes"][0]
+
+
+async def test_the_services_clock_decides_which_messages_are_new(shop):
+    shop.poison(1)
+    shop.clock_lead = timedelta(hours=-1)
+    assert (await shop.cli.json("dead-letters", "discard", *LABELS, *WHY))["results"] == []
+
+
+async def test_other_messages_stay_hidden_for_renewed_minutes_and_return_unchanged(shop, monkeypatch):
+    shop.poison(*range(70))
+    monkeypatch.setattr(poison_receiver, "_RENEW_AFTER", 0)
+    ran = await shop.cli.json("dead-letters", "discard", *LABELS, "--message-id", "69", *WHY)
+    periods = Counter(
+        re.search(r"visibilitytimeout=(\d+)", each.url)[1] for each in shop.requests if each.method == "PUT"
+    )
+    assert (ran["counts"], periods) == ({"discarded": 1}, {"60": 32 + 64 + 69, "0": 69})
+    assert shop.texts(POISON) == sorted(shop.text(label(id)) for id in range(69))
+
+
+async def test_the_number_of_hidden_messages_is_limited(shop, monkeypatch):
+    *_, last = shop.poison(*range(33))
+    monkeypatch.setattr(poison_receiver, "MAX_LEFT", 31)
+    assert "passing over 31" in (await shop.cli("dead-letters", "discard", last, *WHY)).err
+    assert len(shop.take(POISON)) == 33
+
+
+async def test_a_message_that_is_about_to_expire_is_not_hidden_past_its_expiry(shop):
+    shop.queues.get_queue_client(POISON).send_message(shop.text(label(1)), time_to_live=59)
+    await shop.cli.json("dead-letters", "resubmit", *LABELS, *WHY)
+    [renewal] = [each.url for each in shop.requests if each.method == "PUT"]
+    assert int(re.search(r"visibilitytimeout=(\d+)", renewal)[1]) < 59
+
+
+async def test_a_discard_audits_text_that_is_not_base64(shop, tmp_path):
+    [name, _] = shop.add("not <base64> é", "")
+    assert (await shop.cli.json("dead-letters", "discard", *LABELS, *WHY))["counts"] == {"discarded": 2}
+    await shop.cli.json("audit", "show", name, "--save-body", tmp_path / "body")
+    assert ((tmp_path / "body").read_text("utf-8"), shop.length()) == ("not <base64> é", 0)
+
+
+async def test_a_thousand_messages(shop):
+    await asyncio.gather(*(asyncio.to_thread(shop.poison, *range(start, 1_000, 4)) for start in range(4)))
+    assert (await shop.cli.json("dead-letters", "resubmit", *LABELS, *WHY))["counts"] == {"resubmitted": 1_000}
+    assert len(shop.requests) < 3_200
+    assert (shop.texts("labels"), shop.length()) == (sorted(shop.text(label(id)) for id in range(1_000)), 0)
+
+
+@pytest.mark.parametrize("action", ["resubmit", "discard"])
+async def test_a_kill_at_any_request_loses_nothing(shop, action):
+    """After the last request that arrives, the services see nothing more of the command, not even its clean-up."""
+    for arriving in count():
+        ids = (f"{arriving}a", f"{arriving}b")
+        names, numbers = shop.poison(*ids), count()
+
+        async def kill(_request, forward, numbers=numbers, arriving=arriving):
+            if next(numbers) >= arriving:
+                raise ServiceUnavailable("Killed.")
+            return await forward()
+
+        shop.intercept, was_killed = kill, True
+        with suppress(ServiceUnavailable, InvalidRequest):
+            await shop.repair(discards=action == "discard")
+            was_killed = False
+        shop.intercept = None
+        shop.end_periods()
+        await shop.repair(discards=action == "discard")
+        assert shop.length() == 0
+        if action == "resubmit":
+            await shop.run_function()
+            assert sorted(each for each in shop.module.printed if each in ids) == list(ids)
+        else:
+            kept = [(await shop.cli.json("audit", "show", name))["original"]["encoded_text"] for name in names]
+            assert kept == [shop.text(label(id)) for id in ids]
+        if not was_killed:
+            break
+    assert arriving >= 8
+
+
+@pytest.mark.parametrize("first_discards", [False, True])
+async def test_an_operator_who_takes_over_at_any_request_is_told_what_happened(shop, first_discards):
+    """The first command pauses for over a minute, and a second one does the opposite meanwhile."""
+    outcomes = set()
+    for pause_at in count():
+        shop.poison(pause_at)
+        numbers, second = count(), []
+
+        async def pause(_request, forward, numbers=numbers, second=second, pause_at=pause_at):
+            if next(numbers) == pause_at:
+                shop.intercept = None
+                shop.end_periods()
+                second.append(await shop.repair(discards=not first_discards))
+            return await forward()
+
+        shop.intercept = pause
+        first = await shop.repair(discards=first_discards)
+        if not second:
+            break
+        copies = len(shop.take("labels"))
+        results = [*first[0], *second[0][0]]
+        assert [each.outcome for each in results].count("resubmitted") == copies
+        assert (shop.length(), any(each.outcome.removes for each in results)) == (0, True)
+        if copies and any(each.outcome == "discarded" for each in results):
+            assert all("runs regardless" in each.detail for each in results)
+            assert all("runs regardless" in notes[0] for _, notes, _ in (first, *second))
+        outcomes.add(tuple(map(str, (each.outcome for each in results))))
+    overlaps = [("unavailable", "discarded"), ("resubmitted", "discarded")]
+    assert outcomes >= set([("unavailable", "resubmitted")] if first_discards else overlaps)
+
+
+async def test_messages_that_another_command_hides_are_counted_and_need_attention(shop):
+    [name] = shop.poison(1)
+    shop.queues.get_queue_client(POISON).receive_message(visibility_timeout=600)
+    [group] = (await shop.cli.json("status", code=1))["groups"]
+    assert group["count"] == (await shop.cli.json("dead-letters", "list", *LABELS))["count"] == 1
+    assert "1 hidden message" in (await shop.cli.json("dead-letters", "resubmit", *LABELS, *WHY, code=1))["notes"][0]
+    assert (await shop.cli.json("dead-letters", "discard", name, *WHY, code=1))["counts"] == {"unavailable": 1}
+
+
+async def test_the_console_shows_the_command_and_changes_nothing(shop):
+    shop.poison(1)
+    operator = Operator()
+    async with TestClient(TestServer(site(shop.services, operator.auth))) as client:
+        await operator.sign_in(client)
+        overview = await (await client.get("/")).text()
+        assert "dead-letters resubmit --consumer labels-poison" in overview
+        for answer in (
+            await client.get("/dead-letters", params={"consumer": POISON}),
+            await operator.posts(client, "/dead-letters/resubmit", consumer=POISON, listed="yes"),
+        ):
+            assert "only the command line" in await answer.text()
+    assert shop.length() == 1
