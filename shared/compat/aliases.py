@@ -63,7 +63,7 @@ _CORE = {
     "work.effect_results": ["effects.results"],
     "work.effects": ["effects.declaration"],
     "work.filters": ["documents.filters"],
-    "work.lines": ["ordering.sessions"],
+    "work.lines": ["ordering.sessions", "ordering.backlog", "ordering.missing"],
     "work.origin": ["outbox.origin"],
     "work.outbox": ["outbox.messages"],
     "work.outbox_documents": ["outbox.stored_messages"],

@@ -4,7 +4,7 @@ import json
 from collections.abc import Sequence
 from typing import Any
 
-from ..idempotency.documents.ids import OUTBOX_DIGITS, OUTBOX_PREFIX
+from ..idempotency.documents.ids import BACKLOG_PREFIX, OUTBOX_DIGITS, OUTBOX_PREFIX
 from ..idempotency.markers.marker import MARKER_PREFIX
 from ..idempotency.storage.partition_key import PartitionKey
 from ..idempotency.storage.store import Place, Where
@@ -39,13 +39,14 @@ def by_places(places: Sequence[Place], key: PartitionKey) -> Sql:
 def by_fields(where: Where) -> Sql:
     """Build a query for documents with these field values.
 
-    It excludes markers and outbox documents, which can far outnumber the business documents.
+    It excludes markers, outbox documents and the backlogs of sessions, which can far outnumber the business documents.
     """
     values: dict[str, Any] = {}
     conditions = [f"{field(name.split('.'))} = {_bind(value, values)}" for name, value in where.items()]
     conditions += [
         f"NOT STARTSWITH(c.id, {_bind(MARKER_PREFIX, values)})",
         f"NOT (STARTSWITH(c.id, {_bind(OUTBOX_PREFIX, values)}) AND LENGTH(c.id) = {_OUTBOX_ID_LENGTH})",
+        f"NOT STARTSWITH(c.id, {_bind(BACKLOG_PREFIX, values)})",
         "NOT IS_DEFINED(c.marker.tombstone)",
     ]
     return _SELECT + " AND ".join(conditions), values

@@ -30,7 +30,7 @@ from ..idempotency.storage.partition_key import PartitionKey
 from ..idempotency.storage.store import Where
 from .items import Intake, check_ids, check_partition, check_places
 from .table_requests import RowMismatch, TableRequests, for_each
-from .table_rows import FIRST_MARKER, LIMITS, SCHEMA, Row, document_etag, encode_key, row_key
+from .table_rows import FIRST_MARKER, LIMITS, NOT_BACKLOG, SCHEMA, Row, document_etag, encode_key, row_key
 from .table_writes import Write, conflict, fold
 from .unindexed import Unindexed
 
@@ -128,7 +128,7 @@ class TableStore(Unindexed):
         scope = f"PartitionKey eq '{self.partition_key(partition)}' and RowKey lt '{FIRST_MARKER}' and {SCHEMA} ge 1"
         found: list[Document] = []
         scanned = 0
-        async with aclosing(self.requests.pages("find", scope)) as pages:
+        async with aclosing(self.requests.pages("find", f"{scope} and {NOT_BACKLOG}")) as pages:
             async for rows, _ in pages:
                 documents = [document for row in rows if (document := row.document(self.clock.now()))]
                 found += (document for document in documents if matches(document.whole, where))

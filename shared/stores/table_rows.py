@@ -15,6 +15,7 @@ from typing import Any
 from urllib.parse import quote
 
 from ..idempotency import Document, TransientFailure
+from ..idempotency.documents.ids import BACKLOG_PREFIX
 from ..idempotency.errors import Unresolved
 from ..idempotency.markers.marker import FIELD, MARKER_PREFIX
 from ..idempotency.storage.partition_key import field_at
@@ -31,6 +32,8 @@ which can double a document's size, and escaping can triple its size in a reques
 """
 FIRST_MARKER = "~" + MARKER_PREFIX
 """The row key prefix of deduplication markers. It sorts after all other keys, so a range query can skip the markers."""
+NOT_BACKLOG = f"(RowKey lt '{BACKLOG_PREFIX}' or RowKey gt '{BACKLOG_PREFIX}~')"
+"""The filter that skips the rows in which blocked sessions list their messages."""
 
 _CHUNK = 16_000
 """How many characters of JSON go into one property. A property holds 64 KiB, and a character takes up to four bytes."""

@@ -9,6 +9,8 @@ OUTBOX_PREFIX = "outbox-"
 """The prefix of the outbox's documents. Handlers can use it too, except in the ids that `is_outbox_id` accepts."""
 OUTBOX_DIGITS = 40
 _OUTBOX_ID = re.compile(rf"{OUTBOX_PREFIX}(waits-)?.{{{OUTBOX_DIGITS}}}", re.DOTALL)
+BACKLOG_PREFIX = "line-ffffffffffff"
+"""The prefix of the documents that list a blocked session's messages. Queries skip them, because there can be many."""
 _FORBIDDEN = "/\\#?"
 """A document with one of these characters in its id can be created, but cannot be read back.
 

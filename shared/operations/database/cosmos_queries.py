@@ -17,7 +17,7 @@ from azure.cosmos.http_constants import SubStatusCodes
 
 from ...app import Runtime
 from ...idempotency import Marker, TransientFailure
-from ...idempotency.documents.ids import OUTBOX_PREFIX
+from ...idempotency.documents.ids import BACKLOG_PREFIX, OUTBOX_PREFIX
 from ...idempotency.markers.earlier import EXPIRES_AT, earlier_markers
 from ...idempotency.markers.marker import MARKER_PREFIX
 from ...idempotency.markers.tombstones import marker_field
@@ -34,6 +34,7 @@ MESSAGE_ID_PATH = "/marker/messageId/?"
 _PAGE = 1_000
 _SCAN_PAGE = 101
 """Enough whole documents for a list of 100, and one more to tell whether it is complete."""
+_NEWEST = f"NOT STARTSWITH(c.id, '{BACKLOG_PREFIX}') ORDER BY c._ts DESC"
 _OUTBOX_FIELDS = ("destination", "outboxDestination", "unsent", "refused", "parked", OWNER)
 
 
@@ -96,7 +97,7 @@ class CosmosQueries:
         """
         if self.indexes_message_ids():
             return await self._select("c.marker.messageId = @id", {"id": message_id}, limit=limit)
-        newest = await self._select("true ORDER BY c._ts DESC", {}, fields=("marker", "ttl"), limit=limit)
+        newest = await self._select(_NEWEST, {}, fields=("marker", "ttl"), limit=limit)
         markers = (each for stored in newest for each in stored.by_marker())
         return [each for each in markers if (marker := each.marker) and marker.message_id == message_id]
 
@@ -113,7 +114,7 @@ class CosmosQueries:
         except ValueError:
             return []
         fields = ("type", "marker", "ttl")
-        return await self._select("true ORDER BY c._ts DESC", {}, partition=partition, fields=fields, limit=limit)
+        return await self._select(_NEWEST, {}, partition=partition, fields=fields, limit=limit)
 
     async def published(self, partition: str, keys: Collection[str], limit: int) -> list[Stored]:
         """Find the outbox documents that handlers wrote while processing the messages with these deduplication keys."""

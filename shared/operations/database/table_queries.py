@@ -7,8 +7,8 @@ from datetime import datetime
 from itertools import batched
 from typing import Any
 
-from ...idempotency.ordering.sessions import AWAITED
-from ...stores.table_rows import FIRST_MARKER, MESSAGE_ID, SCHEMA, VERSION, encode_key, row_key
+from ...idempotency.ordering.backlog import AWAITED
+from ...stores.table_rows import FIRST_MARKER, MESSAGE_ID, NOT_BACKLOG, SCHEMA, VERSION, encode_key, row_key
 from ..errors import ServiceUnavailable
 from .cosmos_queries import MAX_RESULTS, CosmosQueries, Stored
 
@@ -46,13 +46,13 @@ class TableQueries(CosmosQueries):
             key = encode_key(self._key().text(partition))
         except ValueError:
             return []
-        return await self._newest(f"PartitionKey eq '{key}'", limit)
+        return await self._newest(f"PartitionKey eq '{key}' and {NOT_BACKLOG}", limit)
 
     async def published(self, partition: str, keys: Collection[str], limit: int) -> list[Stored]:  # noqa: ARG002
         return []
 
     async def scan(self, partition: str | None) -> AsyncGenerator[Stored]:
-        where = f"RowKey lt '{FIRST_MARKER}'"
+        where = f"RowKey lt '{FIRST_MARKER}' and {NOT_BACKLOG}"
         if partition is not None:
             where += f" and PartitionKey eq '{encode_key(self._key().text(partition))}'"
         async with aclosing(self._scan(where)) as pages:

@@ -14,6 +14,7 @@ from ...idempotency.errors import Unwanted
 from ...idempotency.identity.identification import partition_of
 from ...idempotency.identity.keys import KeyPart
 from ...idempotency.identity.resend import identified
+from ...idempotency.ordering.missing import Entry, entry_for, is_renamed, replaced_by
 from ...idempotency.storage.partition_key import PartitionKey
 from ...transports.cloud_events import deliveries_in, in_binary
 from ...transports.event_hubs import StreamConsumer
@@ -170,6 +171,22 @@ def ids_and_keys(declared: Declared | None, message: Delivery) -> tuple[frozense
     keys = list(filter(None, (key_of(consumer, each) for each in deliveries)))
     ids = {*(key.text for key in keys), *(each.message_id or "" for each in deliveries)}
     return frozenset(ids), frozenset(key.digest for key in keys)
+
+
+def session_entries(declared: Declared | None, message: Delivery) -> list[tuple[str, Entry]]:
+    """Return each partition and entry under which a blocked session could be waiting for the message."""
+    consumer = declared and declared.consumer
+    if declared is None or not isinstance(consumer, IdempotentConsumer) or not consumer.line:
+        return []
+    entries: list[tuple[str, Entry]] = []
+    for delivery in deliveries_of(declared, message):
+        partition, key = partition_of(consumer, delivery), key_of(consumer, delivery)
+        if partition is None:
+            continue
+        entries.append((partition, entry_for(key.digest if key else "", delivery)))
+        if is_renamed(delivery):
+            entries.append((partition, replaced_by(delivery)))
+    return entries
 
 
 def search_terms(declared: Declared | None, message: Delivery) -> set[str]:

@@ -7,6 +7,7 @@ from datetime import datetime, timedelta
 from typing import Any, Protocol
 
 from ...idempotency import DeduplicationKey, Delivery
+from ...idempotency.ordering.missing import Entry
 from ..errors import Gaps, InvalidRequest
 from ..history.message_ids import MessageIds, prefix_in, require_one
 from ..text import moment
@@ -65,6 +66,10 @@ class FailedMessage:
     """The key that the valid fields of an invalid body give. It finds the message, but is not among its `aliases`."""
     gap: SessionGap | None = field(default=None, repr=False)
     """Set if the message's session may have continued without it, because the app had no chance to record the gap."""
+    session_entries: Sequence[tuple[str, Entry]] = field(default=(), repr=False, compare=False)
+    """Each partition and entry under which a blocked session could be waiting for this dead letter."""
+    was_resubmitted: bool = field(default=False, repr=False)
+    """Whether this dead letter is a copy that an operator has sent."""
 
     @property
     def identity(self) -> str | None:

@@ -21,7 +21,8 @@ from shared.idempotency import (
     UnitOfWork,
     unblock,
 )
-from shared.idempotency.ordering.sessions import REPLACES, line_id
+from shared.idempotency.ordering.backlog import line_id
+from shared.idempotency.ordering.missing import REPLACES
 from tests.support.counter import Bench, delivery, kinds
 
 POISON = {"amount": 0}
@@ -91,7 +92,7 @@ async def test_a_line_that_goes_on_says_what_it_lacks() -> None:
 
 
 async def test_a_session_that_goes_on_forgets_its_oldest_gap(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("shared.idempotency.ordering.sessions._MAX_MISSING", 2)
+    monkeypatch.setattr("shared.idempotency.ordering.sessions._MAX_PASSED_OVER", 2)
     bench = Mendable()
     steps = stepping(bench, after_rejection=AfterRejection.GO_ON)
     for id in "1234":

@@ -8,7 +8,7 @@ import pytest
 
 from shared.app import IdempotentApp
 from shared.idempotency import Delivery, Duplicate, Processed, Unsent
-from shared.idempotency.ordering.sessions import REPLACES
+from shared.idempotency.ordering.missing import REPLACES
 from shared.testing import Harness
 from shared.transports.resubmission import MESSAGE_ID, sent_again
 from tests.support.relaying import RelayBench

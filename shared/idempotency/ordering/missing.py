@@ -1,0 +1,63 @@
+"""Describes a message that is missing from its session, and recognises that message when it arrives again."""
+
+import hashlib
+from collections.abc import Mapping, Sequence
+from typing import Any
+
+from ..identity.delivery import Delivery
+
+type Entry = Mapping[str, Any]
+"""A missing message: its `messageId`, its `key` digest or "", and, if it has neither, its `bodyHash`."""
+type Name = tuple[str, str]
+"""One of those fields, and its value."""
+
+REPLACES = "replacesMessageId"
+"""The application property that holds the old id of a message resubmitted under a new id, or "" if it had none."""
+
+
+def entry_for(key: str, delivery: Delivery) -> dict[str, Any]:
+    """Describe a message. `key` is its key digest, or "" if it has no key."""
+    entry = {"messageId": delivery.message_id, "key": key}
+    if not delivery.message_id:
+        entry["bodyHash"] = hashlib.sha256(delivery.body).hexdigest()[:16]
+    return entry
+
+
+def replaced_by(delivery: Delivery) -> Entry:
+    """Describe the message that an operator has edited to make this one. It has no names if there is none."""
+    return {"messageId": str(delivery.properties.get(REPLACES) or ""), "key": ""}
+
+
+def is_renamed(delivery: Delivery) -> bool:
+    return delivery.properties.get(REPLACES) not in (None, "", delivery.message_id)
+
+
+def names_of(entry: Entry) -> list[Name]:
+    """Return the values by which a message can be looked up."""
+    return [(field, entry[field]) for field in ("key", "messageId", "bodyHash") if entry.get(field)]
+
+
+def label_of(entry: Entry) -> str:
+    """Return what an operator calls the message, even if it has no id."""
+    return str(entry["messageId"] or entry.get("bodyHash") or entry["key"])
+
+
+def is_same(entry: Entry, message: Entry) -> bool:
+    if message["key"] and entry["key"]:
+        return bool(entry["key"] == message["key"])
+    if message["messageId"]:
+        return bool(entry["messageId"] == message["messageId"])
+    return "bodyHash" in entry and entry["bodyHash"] == message.get("bodyHash")
+
+
+def position(missing: Sequence[Entry], key: str, delivery: Delivery) -> int | None:
+    """Return the index of a message among the missing ones, or else of the one that it replaces, or None."""
+    message = entry_for(key, delivery)
+    for index, entry in enumerate(missing):
+        if is_same(entry, message):
+            return index
+    old_id = delivery.properties.get(REPLACES)
+    for index, entry in enumerate(missing):
+        if (entry["messageId"] or "") == old_id:
+            return index
+    return None
