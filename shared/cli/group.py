@@ -20,7 +20,7 @@ COMMANDS = {
     "documents": "List or get documents, or put them into local services.",
     "dead-letters": "List, show, resubmit or discard dead-lettered messages.",
     "parked": "List, show, resubmit or discard failed hub and webhook events.",
-    "sessions": "List or unblock blocked sessions.",
+    "sessions": "List, repair or unblock blocked sessions.",
     "effects": "List or resolve in-doubt external calls.",
     "outbox": "List, send or discard unsent outbox messages.",
     "audit": "Show operators' changes, and the originals.",

@@ -26,8 +26,9 @@ def list_command(group: str, if_none: str, summary: str = "List the items that n
     @operator_command
     async def command(operator: Operator, limit: int | None) -> ExitCode:
         gaps, out, listed = Gaps(), operator.out, []
-        items = sorted(await PENDING[group](operator.services), key=lambda item: item.since)
-        for item in await with_next_steps(operator.services, group, limited(operator, items, limit, gaps), gaps):
+        items = await PENDING[group](operator.services)
+        count = len(limited(operator, items, limit, gaps))
+        for item in await with_next_steps(operator.services, items, gaps, count):
             out.line(f"{item.name}: {item.state}, {age(item.since)} old")
             out.paragraph("  ", f"{subject(item)}: {item.description}")
             for call in item.calls:

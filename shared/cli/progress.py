@@ -43,3 +43,7 @@ class Bar:
         """Advance the bar by `size` (bytes or messages, like its total). Add `messages` to the count beside it."""
         self._messages += messages
         self._progress.update(self._task, advance=size, messages=self._messages)
+
+    def show(self, done: int, total: int) -> None:
+        """Set the bar, for messages whose total is not known at the start."""
+        self._progress.update(self._task, completed=done, total=total, messages=done)

@@ -49,6 +49,8 @@ class Gaps:
         self.errors: list[InvalidRequest | ServiceUnavailable] = []
         self.notes: list[str] = []
         """Reasons other than errors: a search limit was reached, or an optional data source was not read."""
+        self.is_search_partial = False
+        """Whether a search of failed messages stopped at its limit, so that it cannot rule one out."""
 
     async def collect[T](self, results: Awaitable[Sequence[T]]) -> Sequence[T]:
         """Await the results. If that fails, record the error and return an empty sequence."""
@@ -62,6 +64,10 @@ class Gaps:
     def note(self, text: str) -> None:
         if text not in self.notes:
             self.notes.append(text)
+
+    def note_partial_search(self, text: str) -> None:
+        self.is_search_partial = True
+        self.note(text)
 
 
 async def gather[T](calls: Iterable[Awaitable[T]]) -> list[T]:

@@ -47,7 +47,10 @@ def step_key(step: Step | None) -> Hashable:
     """Remove what differs between items that need the same step."""
     if step is None:
         return None
-    return step.advice, step.arguments[:2], step.arguments[3:], step_key(step.otherwise)
+    options = step.arguments[3:]
+    if options[:1] == ("--without",):  # Its value is the id of a session's first message.
+        options = ("--without",)
+    return step.advice, step.arguments[:2], options, step_key(step.otherwise)
 
 
 def exact_filters(members: Sequence[FailedMessage], among: Sequence[FailedMessage]) -> tuple[str, ...]:

@@ -9,7 +9,7 @@ from datetime import timedelta
 from itertools import chain
 
 from ...idempotency import Marker, Reason, once
-from ...idempotency.ordering.sessions import AWAITED
+from ...idempotency.ordering.backlog import AWAITED
 from ..audit.trail import Action
 from ..database.markers import published_id
 from ..environment.insights import NoTelemetry

@@ -10,7 +10,7 @@ from ...app import Service
 from ...idempotency import CommitConflict, Store
 from ..audit.trail import Audit, Subject
 from ..database.cosmos_queries import Stored
-from ..environment.services import Services
+from ..environment.services import TIMEOUT, Services
 from ..errors import InvalidRequest, first_line
 from ..history.message_ids import require_one
 
@@ -145,13 +145,15 @@ async def changing(
     item: Pending,
     parameters: Mapping[str, Any] | None = None,
     original: Mapping[str, Any] | None = None,
+    *,
+    timeout: float | None = TIMEOUT,
 ) -> AsyncIterator[Store]:
     """Yield the store that holds `item` so that the caller can change it, and record that change in the audit trail.
 
     Raises `InvalidRequest` if the item's document was updated concurrently.
     """
     subject = Subject(item.name, item.message_id, {item.partition}, original or {"document": item.stored.body})
-    async with audit.recording(action, [subject], parameters), services.calling(Service.COSMOS):
+    async with audit.recording(action, [subject], parameters), services.calling(Service.COSMOS, timeout=timeout):
         try:
             yield services.runtime.stores[item.stored.container]
         except (LookupError, CommitConflict) as conflict:

@@ -113,7 +113,10 @@ async def uncommitted(hotel, *, in_doubt=False):
         (lambda hotel: reject(hotel, booking("7", fault="Unaccounted")), ["effects lift", "effects close!"]),
         (uncommitted, ["explain --", "effects close!"]),
         (partial(uncommitted, in_doubt=True), ["explain --", "effects resolve", "effects resolve"]),
-        (lambda hotel: hotel.deliver(booking("7", fault="Refused"), "m", "stays"), ["explain --", "sessions unblock!"]),
+        (
+            lambda hotel: hotel.deliver(booking("7", fault="Refused"), "m", "stays"),
+            ["explain --", "sessions repair!", "sessions unblock!"],
+        ),
     ],
     ids=["mismatch", "no id", "too large", "no consumer", "unaccounted", "uncommitted", "in doubt", "session"],
 )

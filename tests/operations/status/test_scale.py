@@ -25,6 +25,10 @@ def word(number):
     return "".join(chr(ord("a") + int(digit)) for digit in str(number))
 
 
+def entry(number):
+    return {"messageId": f"m{number}", "key": ""}
+
+
 def dead_letter(number, cause):
     return FailedMessage(
         name=f"stays:{number + 1}",
@@ -35,6 +39,7 @@ def dead_letter(number, cause):
         message_id=f"m{number}",
         since=START + timedelta(seconds=number),
         body_bytes=2,
+        session_entries=[(str(number), entry(number))],
     )
 
 
@@ -48,7 +53,7 @@ def pending(number, state, step, description="It waits."):
         state=state,
         description=description,
         next_step=step,
-        stored=SimpleNamespace(body={"awaited": [{"messageId": f"m{number}"}]}),
+        stored=SimpleNamespace(body={"awaited": [entry(number)]}),
     )
 
 
@@ -128,7 +133,7 @@ async def test_ten_times_the_items_take_about_ten_times_the_work(item, cause):
 
 
 async def test_the_command_for_rare_causes_selects_no_message_of_another_group():
-    incident = Incident(session(number, word(min(number, 20))) for number in range(FEW))
+    incident = Incident(uncommitted(number, word(min(number, 20))) for number in range(FEW))
     groups = await incident.status()
     selected = [incident.selected_by(group.next_step) for group in groups]
     assert [len(names) for names in selected] == [group.count for group in groups] == [1] * 9 + [11, 10]

@@ -1,0 +1,27 @@
+"""Defines the errors of a command that could not lock a failed message, or that lost its lock."""
+
+from collections.abc import Mapping
+
+from ..errors import ServiceUnavailable
+
+DISCARDED = "Discarded"
+
+
+class NotOpened(ServiceUnavailable):
+    """Raised by `FailedMessages.open` with `lock=True`, after it has yielded all other messages."""
+
+    def __init__(self, reasons: Mapping[str, str]) -> None:
+        first, *others = reasons
+        subject = f"{first} and {len(others):,} more" if others else first
+        super().__init__(f"{subject} could not be locked. {reasons[first]}")
+        self.reasons = reasons
+        """The cause and the next step for each message, by its name."""
+
+
+def lock_lost(name: str, state: str) -> ServiceUnavailable:
+    """Build the error for a message whose lock expired before the command could give it this state."""
+    if state == DISCARDED:
+        outcome = "was not discarded, because its lock expired. Another command may have resubmitted it"
+    else:
+        outcome = "was resubmitted or processed, but its lock expired. A discard by another command does not undo that"
+    return ServiceUnavailable(f"{name} {outcome}. Check its history.")

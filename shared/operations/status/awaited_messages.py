@@ -1,0 +1,88 @@
+"""Connects stuck work with the failed messages that it waits for, which decide its age and its next step."""
+
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
+from itertools import chain
+
+from ...idempotency.ordering.backlog import AWAITED
+from ..environment.services import Services
+from ..errors import Gaps
+from ..failed_messages.grouping import exact_filters
+from ..failed_messages.model import FailedMessage, FailedMessages
+from ..failed_messages.remedies import next_steps
+from ..stuck_work import effects, session_steps, sessions
+from ..stuck_work.awaited_letters import AwaitedLetters, one_to_send
+from ..stuck_work.pending import Pending, Step
+
+
+def awaits_message(item: Pending) -> bool:
+    """Whether the item is a blocked session, or a message with external calls whose handler did not commit."""
+    return item.state in (sessions.BLOCKED, effects.UNCOMMITTED)
+
+
+class AwaitedMessages:
+    def __init__(self, failed: Mapping[FailedMessages, Sequence[FailedMessage]]) -> None:
+        self._failed = failed
+        self._sources = {message: source for source, messages in failed.items() for message in messages}
+        self._letters = AwaitedLetters(self._sources)
+        self._by_id: dict[tuple[str, str], list[FailedMessage]] = {}
+        for message in self._sources:
+            for id in {message.message_id or "", *message.aliases}:
+                self._by_id.setdefault((message.consumer, id), []).append(message)
+
+    def first(self, item: Pending) -> FailedMessage | None:
+        """Return the item's own failed message or, for a session, the one that a repair would send first."""
+        if item.state != sessions.BLOCKED:
+            return next(iter(self._by_id.get((item.owner, item.message_id), ())), None)
+        copies = self._letters.copies(item.owner, item.partition, item.stored.body[AWAITED][0])
+        return one_to_send(copies) if copies else None
+
+    def with_age(self, item: Pending) -> Pending:
+        """Give a session the age of its first dead letter. Its document changes with every rejection."""
+        if item.state != sessions.BLOCKED:
+            return item
+        return replace(item, since=min([item.since, *(each.since for each in self._letters_of(item))]))
+
+    def held_back_by(self, command: str, items: Sequence[Pending]) -> set[FailedMessage]:
+        """Return the failed messages that cannot be resubmitted by themselves while `items` are unresolved."""
+        if command == "sessions":
+            return set(chain(*map(self._letters_of, items)))
+        if command == "effects":
+            return {message for item in items for message in self._by_id.get((item.owner, item.message_id), ())}
+        return set()
+
+    def filters_for(self, items: Sequence[Pending]) -> Sequence[str]:
+        """Return the options that select exactly the failed messages that `items` wait for, if there are any."""
+        messages = list(filter(None, map(self.first, items)))
+        if len(messages) < len(items):
+            return ()
+        return exact_filters(messages, self._failed[self._sources[messages[0]]])
+
+    async def steps(self, services: Services, items: Sequence[Pending], gaps: Gaps) -> list[Step]:
+        """Choose what to advise about each item.
+
+        An item's own step is to continue without the message that it waits for. If that message is found, the advice
+        is to deal with it instead, usually by resubmitting it.
+        """
+        awaited = [self.first(item) if awaits_message(item) else None for item in items]
+        steps: dict[str, Step] = {}
+        for source in self._failed:
+            own = [each for each in dict.fromkeys(awaited) if each and self._sources[each] is source]
+            if any(item.state == sessions.BLOCKED for item in items):
+                own = [replace(each, gap=None) for each in own]  # Their sessions have not continued without them.
+            steps |= await next_steps(services, source, own)
+
+        def step_for(item: Pending, message: FailedMessage | None) -> Step:
+            if message and item.state == sessions.BLOCKED:
+                return session_steps.with_letter(item.name, item.stored.body[AWAITED][0], message, steps[message.name])
+            if message:
+                return steps[message.name]
+            if gaps.errors and awaits_message(item):
+                return Step("Its message could not be looked up.", ("doctor",))
+            return item.next_step
+
+        return [step_for(item, message) for item, message in zip(items, awaited, strict=True)]
+
+    def _letters_of(self, session: Pending) -> list[FailedMessage]:
+        entries = session.stored.body[AWAITED]
+        return [letter for entry in entries for letter in self._letters.copies(session.owner, session.partition, entry)]

@@ -1,0 +1,173 @@
+"""Reads, copies and finally removes the dead letters that a repair of sessions needs."""
+
+from collections.abc import Collection, Sequence
+from contextlib import aclosing
+from dataclasses import dataclass
+from itertools import batched
+
+from ...app import Service
+from ...idempotency import Reason
+from ...idempotency.ordering.missing import Entry
+from ...idempotency.storage.store import MAX_DOCUMENTS_PER_READ
+from ..audit.trail import Audit, Subject
+from ..environment.services import Services
+from ..errors import Gaps, gather
+from ..failed_messages.dead_letters import DeadLetters, Feed
+from ..failed_messages.identification import deliveries_of, terms_of
+from ..failed_messages.lock_errors import NotOpened
+from ..failed_messages.model import FailedMessage, OpenMessage
+from ..failed_messages.prediction import Advice, Prediction, predict
+from ..failed_messages.redelivery import Copy, Redelivery
+from ..failed_messages.resubmission import RESUBMITTED, Resubmission
+from .awaited_letters import AwaitedLetters, one_to_send
+from .pending import Pending
+
+_NAMES_SHOWN = 10
+
+
+@dataclass(frozen=True, slots=True)
+class Obstacle:
+    """The first awaited message for which no copy can be sent."""
+
+    index: int
+    entry: Entry
+    letter: FailedMessage | None
+    """None if the message has no dead letter."""
+    refusal: str = ""
+    """Why a copy would fail. Empty if the app has rejected a copy."""
+
+
+class SessionLetters:
+    """The dead letters of one consumer. Only their summaries are kept in memory."""
+
+    def __init__(
+        self, services: Services, source: DeadLetters, feed: Feed, redelivery: Redelivery, audit: Audit | None
+    ) -> None:
+        """Without `audit`, nothing is sent or removed."""
+        self.source = source
+        self.sent: dict[str, FailedMessage] = {}
+        self._services = services
+        self._declared = services.consumers[feed.consumer]
+        self._feed = feed
+        self._redelivery = redelivery
+        self._audit = audit
+        self._resubmission = Resubmission(services=services, source=source, audit=audit)
+        self._index = AwaitedLetters()
+        self._all: list[FailedMessage] = []
+
+    async def read(self, *, from_start: bool = False) -> list[FailedMessage]:
+        """Return the dead letters that have arrived since the last call."""
+        arrived = await self._feed.arrivals(from_start=from_start)
+        for letter in arrived:
+            self._index.add(letter)
+        self._all += arrived
+        return arrived
+
+    def copies(self, session: Pending, entry: Entry) -> list[FailedMessage]:
+        return self._index.copies(session.owner, session.partition, entry)
+
+    async def send(self, session: Pending, entries: Sequence[Entry]) -> Obstacle | None:
+        """Send a copy for each of `entries` that has none under way, up to the first obstacle."""
+        due, obstacle = self._due(session, entries)
+        # Peeking again leaves out a dead letter that another operator has discarded since it was first seen.
+        opened = await self._feed.peek([letter for _, letter in due])
+        predictions = await self._predict(list(opened.values()))
+        copies = []
+        for index, letter in due:
+            if letter.name not in opened:
+                self._index.remove(letter)
+                obstacle = Obstacle(index, entries[index], None)
+                break
+            copy = Copy(opened[letter.name], opened[letter.name].delivery)
+            prediction = await self._resubmission.checked(self._redelivery, copy, predictions[letter.name])
+            if prediction.advice is Advice.SKIP:
+                obstacle = Obstacle(index, entries[index], letter, prediction.why)
+                break
+            copies.append(copy)
+        if self._audit and copies:
+            subjects = [
+                Subject(each.name, each.original.failed.message_id, terms_of(self._declared, each.original))
+                for each in copies
+            ]
+            async with self._audit.recording(RESUBMITTED, subjects, {"repair": session.name}):
+                await self._redelivery.deliver(copies)
+        self.sent |= {each.name: each.original.failed for each in copies}
+        return obstacle
+
+    def _due(
+        self, session: Pending, entries: Sequence[Entry]
+    ) -> tuple[list[tuple[int, FailedMessage]], Obstacle | None]:
+        """Return the dead letters to send, each with the index of its first entry. A batch of events has several."""
+        due: dict[str, tuple[int, FailedMessage]] = {}
+        for index, entry in enumerate(entries):
+            copies = self.copies(session, entry)
+            if not copies:
+                return list(due.values()), Obstacle(index, entry, None)
+            letter = one_to_send(copies)
+            if letter.name in self.sent:
+                continue
+            if letter.reason != Reason.BLOCKED and any(each.name in self.sent for each in copies):
+                return list(due.values()), Obstacle(index, entry, letter)
+            due.setdefault(letter.name, (index, letter))
+        return list(due.values()), None
+
+    async def _predict(self, messages: Sequence[OpenMessage]) -> dict[str, Prediction]:
+        """A message that was only blocked is sent without a prediction, so that the app records any fault of its own.
+
+        That is safe at any age, because an awaited message has not been processed. Other events of its batch may have.
+        """
+        deliveries = {each.failed.name: deliveries_of(self._declared, each.delivery) for each in messages}
+        predictions = dict.fromkeys(deliveries, Prediction(Advice.SEND, "Only blocked."))
+        doubtful = [
+            each.failed.name
+            for each in messages
+            if each.failed.reason != Reason.BLOCKED or len(deliveries[each.failed.name]) > 1
+        ]
+        predicted = await predict(self._declared.consumer, [deliveries[name] for name in doubtful])
+        return predictions | dict(zip(doubtful, predicted, strict=True))
+
+    async def clear_up(self, opened: Collection[str], gaps: Gaps) -> None:
+        """Remove the dead letters that were sent, and those of the `opened` partitions whose messages are processed.
+
+        The latter are the producer's copies, or are left from an interrupted repair.
+        """
+        if not self._audit:
+            return
+        await self._remove_sent(gaps)
+        others = [
+            each
+            for each in self._all
+            if each.name not in self.sent and any(partition in opened for partition, _ in each.session_entries)
+        ]
+        processed = []
+        for some in batched(others, MAX_DOCUMENTS_PER_READ):
+            messages = list((await self._feed.peek(some)).values())
+            deliveries = [deliveries_of(self._declared, each.delivery) for each in messages]
+            async with self._services.calling(Service.COSMOS):
+                predictions = await predict(self._declared.consumer, deliveries)
+            processed += [
+                each.failed for each, seen in zip(messages, predictions, strict=True) if seen.advice is Advice.DONE
+            ]
+        await self._resubmission.run(processed, lambda _: None)
+
+    async def _remove_sent(self, gaps: Gaps) -> None:
+        left = dict(self.sent)
+        try:
+            async with aclosing(self.source.open(list(left.values()), lock=True)) as batches:
+                async for batch in batches:
+                    await gather(each.remove(RESUBMITTED) for each in batch)
+                    for each in batch:
+                        left.pop(each.failed.name, None)
+        except NotOpened as error:
+            gaps.note(f"{error} They were resubmitted, so `dead-letters resubmit` only has to remove them.")
+            left = {name: letter for name, letter in left.items() if name not in error.reasons}
+        if left:
+            names = ", ".join(list(left)[:_NAMES_SHOWN]) + (", ..." if len(left) > _NAMES_SHOWN else "")
+            gaps.note(
+                f"Another command has removed or locked {len(left):,} of the dead letters: {names}. "
+                "They had already been resubmitted, so discarding them has not kept them from being processed."
+            )
+
+
+def is_in(letter: FailedMessage, partition: str) -> bool:
+    return any(own == partition for own, _ in letter.session_entries)

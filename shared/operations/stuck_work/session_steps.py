@@ -1,0 +1,53 @@
+"""Suggests what an operator should do about a blocked session. `unblock` comes last: it lets the producer overtake."""
+
+from dataclasses import replace
+
+from ...idempotency import Reason
+from ...idempotency.ordering.missing import Entry, label_of
+from ..failed_messages.model import FailedMessage
+from .pending import IRREVERSIBLE, WHY, Step, explaining, saving_body
+
+_ONLY_BLOCKED = "The first message was only blocked, so it needs no change."
+
+
+def repairing(session: str, advice: str) -> Step:
+    return Step(advice, ("sessions", "repair", session, *WHY), takes_many=True)
+
+
+def giving_up(session: str, first: Entry) -> Step:
+    unblocking = Step(
+        "To resubmit the messages one by one in another order, unblock. New messages then overtake them.",
+        ("sessions", "unblock", session, *WHY),
+    )
+    arguments = ("sessions", "repair", session, "--without", label_of(first), *WHY)
+    return Step(f"To continue without the first message, give it up. {IRREVERSIBLE}", arguments, unblocking)
+
+
+def correcting(session: str, first: Entry, letter: FailedMessage) -> Step:
+    """Return the step for a dead letter that would now fail for another cause than the one that it records."""
+    arguments = ("dead-letters", "resubmit", letter.name, "--body", "FILE", *WHY)
+    advice = "Change the code to accept it, and repair again. Or correct its body."
+    return Step(advice, arguments, giving_up(session, first), preparation=saving_body("dead-letters", letter.name))
+
+
+def without_letter(session: str, partition: str, first: Entry) -> Step:
+    """Return the step for a session whose first message has no dead letter."""
+    advice = "If it was just resubmitted, wait. Otherwise have it sent again with the same id."
+    if first["reason"] == Reason.FINGERPRINT_MISMATCH:  # Sending it again with the same id would be rejected again.
+        advice = (
+            "If it was just resubmitted, wait. If you discarded it as a copy, no message is missing, so give it up."
+        )
+    absent = "The awaited message was not found in the dead-letter queue."
+    return Step(f"{absent} {advice}", explaining(partition), giving_up(session, first))
+
+
+def with_letter(session: str, first: Entry, letter: FailedMessage, step: Step) -> Step:
+    """Return the step for a session. `step` is the one for `letter`, the dead letter of its first message."""
+    if step.arguments != ("dead-letters", "resubmit", letter.name, *WHY):
+        return step
+    if letter.reason == Reason.BLOCKED:
+        return repairing(session, _ONLY_BLOCKED)
+    if letter.reason == Reason.REFUSED and letter.was_resubmitted:
+        advice = f"The handler refused it after it was resubmitted. {step.advice}"
+        return replace(repairing(session, advice), otherwise=giving_up(session, first))
+    return replace(repairing(session, step.advice), otherwise=step.otherwise, present=step.present)
