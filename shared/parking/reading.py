@@ -3,6 +3,7 @@
 import base64
 import json
 from collections.abc import AsyncIterator, Mapping
+from dataclasses import replace
 from datetime import datetime
 from types import MappingProxyType
 from typing import Any
@@ -19,7 +20,7 @@ from .storage_account import Clients
 
 _SUMMARY_COLUMNS = (
     *("PartitionKey", "RowKey", "Consumer", "Reason", "Description", "Hub", "Partition", "SequenceNumber", "Part"),
-    *("MessageId", "BodyBytes", "State", "ParkedAt", "Timestamp", "EarlierState", "Edited"),
+    *("MessageId", "BodyBytes", "State", "ParkedAt", "Timestamp", "EarlierState", "Edited", "LockedUntil"),
 )
 """The columns to read when listing events. The body is left out; `ParkedRows.opened` fetches it."""
 BUSY_RETRIES: Mapping[str, Any] = {
@@ -63,22 +64,37 @@ class ParkedRows:
             fields.setdefault("positionEnqueuedAt", fields["enqueuedAt"])  # Rows before version 3 lack the field.
         return _delivery(fields, body)
 
+    async def current(self, kept: Kept) -> Kept:
+        """Read the row's summary again."""
+        return _kept(await self._clients.table.get_entity(*kept.place, select=list(_SUMMARY_COLUMNS), **BUSY_RETRIES))
+
     async def mark(self, kept: Kept, state: str, *, is_edited: bool = False) -> bool:
-        """Set the row's `State`. Return False, without writing, if the row has changed since it was read."""
+        """Set the row's `State`, and unlock it. Return False, without writing, if it has changed since it was read."""
+        changes = {"State": state, "Edited": is_edited or kept.was_edited}
+        if kept.locked_until:
+            changes["LockedUntil"] = ""
+        return await self._merge(kept, changes) is not None
+
+    async def lock(self, kept: Kept, until: datetime | None) -> Kept | None:
+        """Lock or unlock the row. Return the new row, or None if it has changed since it was read."""
+        version = await self._merge(kept, {"LockedUntil": until.isoformat() if until else ""})
+        return None if version is None else replace(kept, version=version, locked_until=until)
+
+    async def _merge(self, kept: Kept, changes: Mapping[str, Any]) -> str | None:
+        """Return the row's new ETag, or None if the row has changed since it was read."""
         partition_key, row_key = kept.place
         # Until now the row's timestamp was the time of parking, and this write replaces it.
         parked_at = {"ParkedAt": kept.parked_at.isoformat()} if kept.parked_at else {}
-        changes = {"State": state, "Edited": is_edited or kept.was_edited, **parked_at}
         try:
-            await self._clients.table.update_entity(
-                {"PartitionKey": partition_key, "RowKey": row_key, **changes},
+            written = await self._clients.table.update_entity(
+                {"PartitionKey": partition_key, "RowKey": row_key, **changes, **parked_at},
                 UpdateMode.MERGE,
                 etag=kept.version,
                 match_condition=MatchConditions.IfNotModified,
             )
         except ResourceModifiedError:
-            return False
-        return True
+            return None
+        return str(written["etag"])
 
     async def _blob(self, name: str) -> bytes:
         download = await self._clients.container.download_blob(name)
@@ -107,6 +123,7 @@ def _kept(entity: TableEntity) -> Kept:
         parked_at=datetime.fromisoformat(entity["ParkedAt"]) if entity.get("ParkedAt") else parked_at,
         earlier_action=entity.get("EarlierState"),
         was_edited=was_edited(entity),
+        locked_until=datetime.fromisoformat(entity["LockedUntil"]) if entity.get("LockedUntil") else None,
     )
 
 

@@ -72,6 +72,8 @@ class Kept:
     """The `state` that the event had before it was rejected again and reopened."""
     was_edited: bool = False
     """Whether an operator may ever have resubmitted the event with changes, such as another body or id."""
+    locked_until: datetime | None = None
+    """When the lock of a command that is resubmitting or discarding the event expires."""
 
 
 class ParkingLot(Protocol):

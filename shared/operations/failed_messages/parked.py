@@ -5,6 +5,7 @@ Event hubs and webhooks need this table because they have no dead-letter queue.
 
 import re
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Collection, Sequence
+from contextlib import asynccontextmanager, suppress
 from dataclasses import replace
 from datetime import UTC, datetime
 from itertools import batched
@@ -17,9 +18,11 @@ from ...parking.storage_account import CONTAINER, TABLE
 from ...transports.parking import Kept
 from ...transports.resubmission import producer_properties
 from ..environment.services import Services
-from ..errors import Gaps, InvalidRequest, gather
+from ..errors import Gaps, InvalidRequest, ServiceUnavailable, gather
 from .identification import ids_and_keys, salvaged_key
+from .lock_errors import NotOpened
 from .model import FailedMessage, OpenMessage, Selection
+from .parked_locks import ParkedLock
 
 _BATCH = 100
 """The number of events whose bodies are held in memory at once."""
@@ -100,14 +103,17 @@ class ParkedEvents:
         rows = list[FailedMessage]()
         async for message in self._all():
             if len(rows) == limit:
-                gaps.note(f"Only the first {limit:,} parked events were searched.")
+                gaps.note_partial_search(
+                    f"Only the first {limit:,} parked events were searched. "
+                    "The command `parked list --settled --message-id ID` searches all."
+                )
                 break
             rows.append(message)
         named = [row for row in rows if id in (row.name, row.message_id)]
         newest = sorted(rows, key=lambda row: (not row.state, row.since))[-_SEARCHED_BODIES:]
         wanted = dict.fromkeys((*named[:_SEARCHED_BODIES], *newest))
         if len(wanted) < len(rows):
-            gaps.note(
+            gaps.note_partial_search(
                 f"Only {len(wanted):,} of {len(rows):,} parked events were searched by partition, identity and key. "
                 "The command `parked list --settled --message-id ID` searches all by identity and key."
             )
@@ -118,14 +124,50 @@ class ParkedEvents:
             found += [(each.failed, {*terms(each), *filter(None, [each.failed.message_id])}) for each in batch]
         return found
 
-    async def open(self, messages: Sequence[FailedMessage], *, lock: bool) -> AsyncGenerator[Sequence[OpenMessage]]:  # noqa: ARG002
+    async def open(self, messages: Sequence[FailedMessage], *, lock: bool) -> AsyncGenerator[Sequence[OpenMessage]]:
         """Yield the events with their content, in batches.
 
-        `lock` is ignored, because table rows cannot be locked. If two operators resubmit the same event, the consumer
-        treats the second copy as a duplicate.
+        With `lock`, no other command can resubmit or discard the events of a batch until the next one is requested.
+        Raises `NotOpened` at the end if another command holds some of the events, or has settled them.
         """
+        obstacles: dict[str, str] = {}
         for batch in batched(messages, _BATCH):
-            yield await gather(map(self._opened, batch))
+            if not lock:
+                yield await gather(map(self._opened, batch))
+                continue
+            table = ParkedRows(self._services.storage)
+            locks = {each: ParkedLock(table, each.name, self._rows[each]) for each in batch}
+            try:
+                found = await gather(self._acquire(each, locks[each]) for each in batch)
+                obstacles |= {each.name: obstacle for each, obstacle in zip(batch, found, strict=True) if obstacle}
+                locked = [each for each in batch if each.name not in obstacles]
+                if locked:
+                    yield await gather(self._opened(each, locks[each]) for each in locked)
+            finally:
+                await gather(map(self._release, locks.values()))
+        if obstacles:
+            raise NotOpened(obstacles)
+
+    async def _acquire(self, message: FailedMessage, lock: ParkedLock) -> str | None:
+        async with self._reading(message):
+            return await lock.acquire()
+
+    async def _release(self, lock: ParkedLock) -> None:
+        """If this fails, the lock expires."""
+        with suppress(InvalidRequest, ServiceUnavailable):
+            async with self._services.calling(Service.STORAGE):
+                await lock.release()
+
+    @asynccontextmanager
+    async def _reading(self, message: FailedMessage) -> AsyncIterator[None]:
+        async with self._services.calling(Service.STORAGE):
+            try:
+                yield
+            except ResourceNotFoundError as error:
+                raise _MissingContent(
+                    f"{message.name} cannot be opened, because its blob in the container {CONTAINER} or its row in the "
+                    f"table {TABLE} no longer exists. Restore the blob, or delete the row."
+                ) from error
 
     async def _all(self) -> AsyncIterator[FailedMessage]:
         if not self._services.has_storage and Service.STORAGE not in self._services.runtime.declarations.services:
@@ -150,21 +192,16 @@ class ParkedEvents:
             self._rows[message] = row
             yield message
 
-    async def _opened(self, message: FailedMessage) -> OpenMessage:
+    async def _opened(self, message: FailedMessage, lock: ParkedLock | None = None) -> OpenMessage:
         table, row = ParkedRows(self._services.storage), self._rows[message]
+        hold = lock or ParkedLock(table, message.name, row)
 
         async def remove(state: str, *, is_edited: bool = False) -> None:
             async with self._services.calling(Service.STORAGE):
-                await table.mark(row, state, is_edited=is_edited)
+                await hold.settle(state, is_edited=is_edited)
 
-        async with self._services.calling(Service.STORAGE):
-            try:
-                delivery = await table.opened(row)
-            except ResourceNotFoundError as error:
-                raise _MissingContent(
-                    f"{message.name} cannot be opened, because its blob in the container {CONTAINER} or its row in the "
-                    f"table {TABLE} no longer exists. Restore the blob, or delete the row."
-                ) from error
+        async with self._reading(message):
+            delivery = await table.opened(row)
         properties = producer_properties(delivery.properties)
         as_sent = replace(delivery, properties=properties)
         declared = self._services.consumers.get(message.consumer)

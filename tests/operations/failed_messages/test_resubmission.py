@@ -18,6 +18,7 @@ from shared.operations.environment.services import Services
 from shared.operations.environment.target import Target
 from shared.operations.errors import InvalidRequest
 from shared.operations.failed_messages import dead_letters
+from shared.operations.failed_messages.lock_errors import NotOpened
 from shared.operations.failed_messages.model import Selection
 from shared.operations.failed_messages.parked import ParkedEvents
 from shared.operations.failed_messages.resubmission import Resubmission
@@ -144,7 +145,9 @@ async def test_an_interrupted_command_finishes_its_batch(hotel, monkeypatch):
     assert (len(results), await hotel.nights("1"), len(await source.find(Selection()))) == (1, 1, 1)
 
 
-@pytest.mark.parametrize(("last_page", "reached", "released"), [([3], [3], [1, 2, 3]), ([1, 2], [], [1, 2])])
+@pytest.mark.parametrize(
+    ("last_page", "reached", "released"), [([3], [3], [1, 2, 3]), ([1, 2], None, [1, 2]), ([], [], [1, 2])]
+)
 async def test_expiring_locks_neither_hide_a_message_nor_cause_an_endless_wait(
     last_page, reached, released, monkeypatch
 ):
@@ -165,5 +168,9 @@ async def test_expiring_locks_neither_hide_a_message_nor_cause_an_endless_wait(
     monkeypatch.setattr(dead_letters._Queue, "opened", lambda _, message: message.sequence_number)
     source = dead_letters.DeadLetters(Services.of(app, Target("none", {})))
     async with aclosing(source.open([SimpleNamespace(name="bookings:3", consumer="bookings")], lock=True)) as batches:
-        assert [each async for batch in batches for each in batch] == reached
+        if reached is None:
+            with pytest.raises(NotOpened, match=r"bookings:3 .* too far back .* lockDuration"):
+                await anext(batches)
+        else:
+            assert [each async for batch in batches for each in batch] == reached
     assert sorted(abandoned) == released
