@@ -20,7 +20,8 @@ async def command(operator: Operator, id: str, source: str | None) -> ExitCode:
     --json adds keys, attempt ids and whole results.
     """
     from ..operations.database.documents import list_arguments
-    from ..operations.history.collection import UNKNOWN, history
+    from ..operations.history.collection import history
+    from ..operations.history.resolver import nothing_found
     from ..operations.stuck_work.pending import Step
 
     gaps, out = Gaps(), operator.out
@@ -32,7 +33,7 @@ async def command(operator: Operator, id: str, source: str | None) -> ExitCode:
         ]
         out.table(("time (UTC)", "who", "event", "details"), rows)
     elif not gaps.errors:
-        out.line(UNKNOWN)
+        out.line(nothing_found(gaps))
     for marker in found.once_keys:
         out.paragraph("Key: ", f"{marker.key} ({marker.consumer}, message {marker.message_id})")
     steps = []

@@ -21,9 +21,9 @@ from ..operations.failed_messages import once_queues
 from ..operations.failed_messages.causes import where_to_look
 from ..operations.failed_messages.model import FailedMessage, displayed, open_by_name
 from ..operations.failed_messages.remedies import next_step
-from ..operations.history.collection import UNKNOWN, History, history
+from ..operations.history.collection import History, history
 from ..operations.history.duplicates import duplicates
-from ..operations.history.resolver import actions_of
+from ..operations.history.resolver import actions_of, nothing_found
 from ..operations.status import traffic
 from ..operations.status.report import PENDING, SOURCES, report, with_next_steps
 from ..operations.stuck_work import outbox
@@ -171,7 +171,7 @@ class Pages:
             if filters["consumer"] in ("", item.owner) and filters["reason"] in ("", item.state)
         ]
         page = Page.of(sorted(found, key=lambda item: item.since), request)
-        shown = await with_next_steps(self._services, section, page.rows, gaps)
+        shown = await with_next_steps(self._services, page.rows, gaps)
         items = [(item, offered(section, item)) for item in shown]
         return self._render(request, "pending.html", {"gaps": gaps, "filters": filters, "page": page, "items": items})
 
@@ -190,7 +190,7 @@ class Pages:
             "source": source,
             "history": found,
             "diagram": Diagram.of(found.events),
-            "unknown": UNKNOWN,
+            "unknown": nothing_found(gaps),
             "tracebacks": await read_tracebacks(self._services.target),
         }
         return self._render(request, "history.html", values)

@@ -25,7 +25,6 @@ from .resolver import records_of
 from .timeline import Event as Event
 from .timeline import Link, in_causal_order
 
-UNKNOWN = "No record found. The message is still queued, was never received, or its marker has expired."
 _AFTER_CALLS = (Reason.UNCERTAIN, Reason.UNACCOUNTED, Reason.REFUSED)
 
 

@@ -73,6 +73,13 @@ async def records_of(services: Services, id: str, source: str | None, gaps: Gaps
     return await records_of(services, completions.pop(), source, gaps) if completions else records
 
 
+def nothing_found(gaps: Gaps) -> str:
+    """Say what an empty history means."""
+    if gaps.is_search_partial:
+        return "No record found."
+    return "No record found. The message is still queued, was never received, or its marker has expired."
+
+
 async def keys_of(services: Services, id: str) -> set[str]:
     """Return the keys of the messages that have `id` as their broker's id, identity, key or name.
 

@@ -120,6 +120,18 @@ async def test_explain_says_how_many_events_it_opened(hotel, monkeypatch, is_set
     assert any("Only 2 of 3 parked events" in note for note in notes)
 
 
+async def test_explain_does_not_deny_a_dead_letter_beyond_its_limit(hotel, monkeypatch):
+    await reject(hotel, booking("1", fault="Refused"), "m1")
+    name = await reject(hotel, booking("2", fault="Refused"), "m2")
+    assert "never received" in (await hotel.cli("explain", "m3")).out
+    monkeypatch.setattr("shared.operations.history.resolver._MAX_DEAD_LETTERS", 1)
+    monkeypatch.setattr("shared.operations.failed_messages.dead_letters._PAGE", 1)
+    ran = await hotel.cli("explain", "m2")
+    assert "No record found.\n" in ran.out
+    assert "`dead-letters list --message-id ID`" in " ".join((ran.out + ran.err).split())
+    assert await listed(hotel, "dead-letters", "list", "--message-id", "m2") == {name}
+
+
 async def test_a_command_that_changes_a_call_searches_beyond_the_limit_of_explain(hotel, monkeypatch):
     monkeypatch.setattr("shared.operations.history.resolver._MAX_DEAD_LETTERS", 1)
     monkeypatch.setattr("shared.operations.failed_messages.dead_letters._PAGE", 1)
