@@ -184,6 +184,7 @@ async def test_ignoring_every_other_type_still_rejects_a_message_without_one():
     assert await harness.send("ledger", BODY | {"type": "Deposited"}, subject="Fee") == Processed(500)
     assert isinstance(await harness.send("ledger", {"type": 7}), Ignored)
     assert "no type" in (await harness.send("ledger", BODY)).description
+    assert "select one item" in (await harness.send("ledger", BODY | {"type": ["Deposited"]})).description
     assert (await harness.send("ledger", b"{")).reason is Reason.MALFORMED
 
 
