@@ -3,16 +3,15 @@
 Each change is previewed by a dry run. The operator then confirms it, with a reason, in a second form.
 """
 
+import asyncio
 from collections import Counter
-from collections.abc import Awaitable, Callable, Mapping, Sequence
-from dataclasses import dataclass, field, replace
-from http import HTTPStatus
+from dataclasses import replace
 
 from aiohttp import web
 
 from ..operations.audit.trail import Audit
 from ..operations.environment.services import Services
-from ..operations.errors import InvalidRequest, ServiceUnavailable
+from ..operations.errors import InvalidRequest
 from ..operations.failed_messages.model import Selection
 from ..operations.failed_messages.resubmission import Discard, Disposition, Resubmission, Result
 from ..operations.status.report import SOURCES
@@ -21,34 +20,17 @@ from ..operations.stuck_work.pending import change_each
 from .forms import edit_of, filters_of, matching
 from .pending_operations import OPERATIONS, resolution
 from .previews import Preview, Previews
-from .rendering import Renderer, explanation, section_of
+from .rendering import Renderer, section_of
+from .runs import Plan, Results, Row, Run, Runs
 
 _MAX_MESSAGES = 1_000
-"""The maximum number of messages in one action. It keeps an action to a few seconds, as pages cannot show progress."""
+"""The maximum number of messages in one action. It keeps the wait for its result to about a minute."""
 _MAX_ROWS = 100
 """The maximum number of result rows that a page shows. The totals still include all rows."""
-
-
-@dataclass(frozen=True, slots=True)
-class Row:
-    """One row of the results table: what an action did, or would do, to one message, external call or session."""
-
-    name: str
-    outcome: str
-    detail: str
-    changes: bool = True
-    diff: Sequence[str] = ()
-
-
-@dataclass(frozen=True, slots=True)
-class Plan:
-    title: str
-    section: str
-    run: Callable[[Audit | None, list[Row]], Awaitable[None]]
-    """Performs the action and appends each result to the list. If the `Audit` is None, it is a dry run."""
-    destructive: bool
-    filters: Mapping[str, str] = field(default_factory=dict)
-    """The filters of the list page that the operator returns to afterwards."""
+_UNKNOWN_PLAN = (
+    "This preview has expired, or the console has restarted since it was confirmed. In that case the action may still "
+    "be running. Check the audit trail."
+)
 
 
 class Actions:
@@ -56,6 +38,8 @@ class Actions:
         self._services = services
         self._renderer = renderer
         self._previews = previews or Previews()
+        self._runs = Runs()
+        self._starting = asyncio.Lock()
 
     def routes(self) -> list[web.RouteDef]:
         return [
@@ -63,6 +47,9 @@ class Actions:
             web.post("/{section:effects|outbox|sessions|claims|lines}/{action}", self._preview_pending),
             web.post("/do", self._confirm),
         ]
+
+    async def stop(self, _: web.Application) -> None:
+        await self._runs.stop()
 
     async def _preview_messages(self, request: web.Request) -> web.Response:
         form, preview = await request.post(), await _preview_of(request)
@@ -73,17 +60,19 @@ class Actions:
             found = list(map(str, form.getall("name", [])))
         if not found:
             raise InvalidRequest("No messages are selected. Go back and select at least one.")
-        return await self._run(request, replace(preview, names=found[:_MAX_MESSAGES], matched=len(found)))
+        return await self._preview(request, replace(preview, names=found[:_MAX_MESSAGES], matched=len(found)))
 
     async def _preview_pending(self, request: web.Request) -> web.Response:
         form, preview = await request.post(), await _preview_of(request)
-        return await self._run(request, replace(preview, names=list(map(str, form.getall("name", [""])))))
+        return await self._preview(request, replace(preview, names=list(map(str, form.getall("name", [""])))))
 
     def _plan_for_messages(self, preview: Preview) -> Plan:
         services, form, section, action = self._services, preview.form, preview.section, preview.action
         names = frozenset(preview.names)
 
-        async def run(audit: Audit | None, rows: list[Row]) -> None:
+        async def run(audit: Audit | None, results: Results) -> None:
+            rows = results.rows
+
             def report(each: Result) -> None:
                 outcome = each.outcome.label(dry_run=not audit)
                 rows.append(Row(each.name, outcome, each.why or each.detail, each.outcome.removes, each.diff))
@@ -118,48 +107,58 @@ class Actions:
         if operation is None:
             raise web.HTTPNotFound
 
-        async def run(audit: Audit | None, rows: list[Row]) -> None:
+        async def run(audit: Audit | None, results: Results) -> None:
             outcome = operation.outcome if audit else f"would be {operation.outcome}"
             async for item in change_each(operation.change, self._services, preview.names, audit):
                 consequence = SEND_AGAIN if item.state == FINISHED else item.consequence or operation.consequence
-                rows.append(Row(item.name, outcome, f"Message {item.message_id} ({item.owner}). {consequence}"))
+                detail = f"Message {item.message_id} ({item.owner}). {consequence}"
+                results.rows.append(Row(item.name, outcome, detail))
 
         return Plan(operation.title, section, run, operation.destructive)
 
-    async def _confirm(self, request: web.Request) -> web.Response:
+    def _plan(self, preview: Preview) -> Plan:
+        if preview.section in SOURCES:
+            return self._plan_for_messages(preview)
+        return self._plan_for_pending(preview)
+
+    async def _preview(self, request: web.Request, preview: Preview) -> web.Response:
+        plan, results = self._plan(preview), Results()
+        await plan.perform(await Audit.begin(self._services, None, dry_run=True), results)
+        can_confirm = not results.error and any(row.changes for row in results.rows)
+        plan_id = await self._previews.add(preview) if can_confirm else None
         form = await request.post()
-        if not (why := str(form.get("why", "")).strip()):
+        return self._page(request, plan, results, plan_id=plan_id, draft=form if "editor" in form else None)
+
+    async def _confirm(self, request: web.Request) -> web.Response:
+        """Start the action, unless an earlier click has started it, and show its result."""
+        form = await request.post()
+        id, why = str(form.get("plan", "")), str(form.get("why", "")).strip()
+        async with self._starting:
+            run = self._runs.get(id) or await self._start(id, why)
+        await asyncio.shield(run.task)
+        return self._page(request, run.plan, run.results, done=True)
+
+    async def _start(self, id: str, why: str) -> Run:
+        if not why:
             raise InvalidRequest("Enter a reason for the audit trail.")
         audit = await Audit.begin(self._services, why)
-        if not (preview := await self._previews.take(str(form.get("plan", "")))):
-            raise InvalidRequest("This preview was already confirmed, or has expired. Check the audit trail.")
-        return await self._run(request, preview, audit)
+        preview = await self._previews.take(id)
+        if preview is None:
+            raise InvalidRequest(_UNKNOWN_PLAN)
+        return self._runs.start(id, self._plan(preview), audit)
 
-    async def _run(self, request: web.Request, preview: Preview, audit: Audit | None = None) -> web.Response:
-        """Perform the action, or preview it if `audit` is None, and render the results.
-
-        If the action fails partway, the page still shows the results up to that point.
-        """
-        plan = (self._plan_for_messages if preview.section in SOURCES else self._plan_for_pending)(preview)
-        rows, code, error, plan_id = list[Row](), int(HTTPStatus.OK), "", None
-        try:
-            await plan.run(audit or await Audit.begin(self._services, None, dry_run=True), rows)
-        except (InvalidRequest, ServiceUnavailable) as failure:
-            code, error = explanation(failure)
-        if not audit and not error and any(row.changes for row in rows):
-            plan_id = await self._previews.add(preview)
-        form = await request.post()
+    def _page(self, request: web.Request, plan: Plan, results: Results, **particular: object) -> web.Response:
         values = {
             "section": plan.section,
             "plan": plan,
-            "plan_id": plan_id,
-            "rows": sorted(rows, key=lambda row: row.changes)[:_MAX_ROWS],
-            "counts": Counter(row.outcome for row in rows),
-            "done": audit is not None,
-            "error": error,
-            "draft": form if "editor" in form else None,
+            "rows": sorted(results.rows, key=lambda row: row.changes)[:_MAX_ROWS],
+            "counts": Counter(row.outcome for row in results.rows),
+            "error": results.error,
+            "plan_id": None,
+            "draft": None,
+            "done": False,
         }
-        return self._renderer.page(request, "action.html", values, code)
+        return self._renderer.page(request, "action.html", values | particular, results.code)
 
 
 async def _preview_of(request: web.Request) -> Preview:

@@ -28,7 +28,9 @@ def site(
     renderer = Renderer(auth, services.target, command_line)
     application = web.Application(middlewares=[auth.guard, renderer.explained], client_max_size=_LARGEST_FORM)
     application.add_routes(Pages(services, renderer).routes())
-    application.add_routes(Actions(services, renderer, previews).routes())
+    actions = Actions(services, renderer, previews)
+    application.add_routes(actions.routes())
+    application.on_cleanup.append(actions.stop)
     application.router.add_get("/style.css", _style)
     return application
 

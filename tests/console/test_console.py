@@ -1,11 +1,14 @@
 """Tests that the web console requires sign-in, escapes message text and shows a preview before each change."""
 
+import asyncio
 import html
 import re
 from collections.abc import AsyncIterator
 from dataclasses import replace
+from functools import partial
 from hashlib import sha256
 from typing import Any
+from unittest.mock import patch
 
 import pytest
 from aiohttp import ClientResponse
@@ -18,6 +21,7 @@ from shared.operations.audit.trail import find_actions
 from shared.operations.failed_messages.model import Selection
 from shared.operations.failed_messages.parked import ParkedEvents
 from shared.operations.status.traffic import Traffic
+from shared.parking.reading import ParkedRows
 from tests.support.hotel import booking
 
 HOSTILE = "<script>alert(1)</script>\"'&/placed"
@@ -107,8 +111,43 @@ async def test_a_change_needs_a_preview_and_a_reason_and_runs_once(hotel, operat
         [],
     )
     assert (await find_actions(hotel.services))[0].why == "The shop has mended it."
-    assert (await operator.posts(client, "/do", plan=plan, why="Again.")).status == 409
+    assert await (await operator.posts(client, "/do", plan=plan, why="Again.")).text() == done
     assert len(await find_actions(hotel.services)) == 1
+
+
+async def previewed_discard(hotel, operator, client, id):
+    name = await hotel.park(booking("1"), id)
+    shown = await (await operator.posts(client, "/parked/discard", name=name)).text()
+    [plan] = re.findall(r'name="plan" value="([^"]+)"', shown)
+    return partial(operator.posts, client, "/do", plan=plan, why="Paid by hand.")
+
+
+async def test_a_second_click_shows_the_result_of_the_first_after_the_browser_left_it(hotel, operator, client):
+    await operator.sign_in(client)
+    confirm = await previewed_discard(hotel, operator, client, "e1")
+    started, may_finish, mark = asyncio.Event(), asyncio.Event(), ParkedRows.mark
+
+    async def mark_later(*arguments, **options):
+        started.set()
+        await may_finish.wait()
+        return await mark(*arguments, **options)
+
+    with patch.object(ParkedRows, "mark", mark_later):
+        first = asyncio.create_task(confirm())
+        await started.wait()
+        first.cancel()
+        second = asyncio.create_task(confirm())
+        assert (await client.get("/parked")).status == 200
+        may_finish.set()
+        assert "1 discarded" in await (await second).text()
+    assert [each.outcome for each in await find_actions(hotel.services)] == ["succeeded"]
+
+
+async def test_only_the_latest_results_are_kept(hotel, operator, client, monkeypatch):
+    monkeypatch.setattr("shared.console.runs._MAX_FINISHED", 1)
+    await operator.sign_in(client)
+    confirmations = [await previewed_discard(hotel, operator, client, id) for id in "abc"]
+    assert [(await confirm()).status for confirm in confirmations * 2] == [200, 200, 200, 409, 200, 200]
 
 
 async def test_the_body_is_replaced_only_if_the_operator_changed_it(hotel, operator, client) -> None:

@@ -9,8 +9,6 @@ from contextlib import contextmanager
 from urllib.error import HTTPError
 from urllib.parse import urlencode
 
-import pytest
-
 from shared.operations.environment.settings_file import read_object
 from shared.operations.environment.target import DEV_SETTINGS
 from tests.support.dev import ROOT, TIMEOUT_SECONDS, running_dev
@@ -158,9 +156,7 @@ def test_a_fault_is_seen_fixed_and_resubmitted_in_one_console_tab(tmp_path):
         assert "returns" in browser.open("/")
         browser.open("/do", token=token, plan=plan, why="Fixed.")
         dev.until(r'\d orders: processed "o1"')
-        with pytest.raises(HTTPError, match="409") as refused:
-            browser.open("/do", token=token, plan=plan, why="Again.")
-        refused.value.close()
+        assert "1 resubmitted" in browser.open("/do", token=token, plan=plan, why="Again.")
         assert status_of(f"{api}/api/plain") == 500
         dev.until(r"plain failed: KeyError.*\n +Traceback")
 
