@@ -19,12 +19,13 @@ async def duplicates(services: Services) -> Mapping[str, str]:
 
     If the percentage is unknown, the text gives the reason.
     """
+    names = [*services.consumers, *services.runtime.declarations.once]
     try:
         rows = await ask(services, "duplicates")
     except NoTelemetry as why:
-        return dict.fromkeys(services.consumers, str(why))
+        return dict.fromkeys(names, str(why))
     shares = {row["consumer"]: row["duplicates"] / row["deliveries"] for row in rows if row["deliveries"]}
-    return {name: f"{shares[name]:.1%}" if name in shares else "no deliveries" for name in services.consumers}
+    return {name: f"{shares[name]:.1%}" if name in shares else "no deliveries" for name in names}
 
 
 @dataclass(frozen=True, slots=True)

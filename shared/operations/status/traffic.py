@@ -1,4 +1,4 @@
-"""Measures the throughput and backlog of each consumer.
+"""Measures the throughput and backlog of each consumer and `once` function.
 
 The figures come from the database and the brokers, so they are correct while the app is down, and need no extra Azure
 role. Neither source records duplicates, so the `duplicates` module counts those from Application Insights.
@@ -13,7 +13,7 @@ from azure.servicebus import ServiceBusReceivedMessage
 from ...app import Service
 from ...idempotency import IdempotentConsumer
 from ..environment.services import Services
-from ..environment.sources import Kind, Source, consumer_sources
+from ..environment.sources import Kind, Source, connected, consumer_sources, once_sources
 from ..errors import Gaps, InvalidRequest, gather
 from ..text import age
 from . import hubs, queues
@@ -49,12 +49,14 @@ class Traffic:
 
 
 async def traffic(services: Services, now: datetime, gaps: Gaps) -> list[Traffic]:
-    """Return each consumer's throughput and backlog, in declaration order. Service errors are added to `gaps`."""
+    """Return the figures of each consumer, and then of each `once` function. Service errors are added to `gaps`."""
+    sources = _sources(services)
     containers = {
         name: services.runtime.container_of(each)
         for name, each in services.consumers.items()
         if isinstance(each.consumer, IdempotentConsumer)
     }
+    containers |= {name: each.declaration.container.name for name, each in services.runtime.declarations.once.items()}
     markers: dict[str | None, Sequence[tuple[str, datetime]]] = {}
     backlogs: dict[str, tuple[str, bool]] = {}
 
@@ -72,9 +74,9 @@ async def traffic(services: Services, now: datetime, gaps: Gaps) -> list[Traffic
         times = [at for consumer, at in found if consumer == name]
         return Traffic(name, len(times) * 60 / max((now - since).total_seconds(), 1), *backlog, since, times)
 
-    reads = [*map(read_markers, set(containers.values())), *map(read_backlog, consumer_sources(services))]
+    reads = [*map(read_markers, set(containers.values())), *map(read_backlog, sources.values())]
     await gather(gaps.collect(gather([read])) for read in reads)
-    return list(map(traffic_of, services.consumers))
+    return list(map(traffic_of, sources))
 
 
 async def queued(services: Services, consumer: str, limit: int) -> list[ServiceBusReceivedMessage]:
@@ -82,28 +84,38 @@ async def queued(services: Services, consumer: str, limit: int) -> list[ServiceB
 
     Raises `InvalidRequest` or `ServiceUnavailable`.
     """
-    for source in consumer_sources(services):
-        if source.owner == consumer and source.kind is Kind.SERVICE_BUS:
-            return await queues.first_active(services, source, limit)
-    raise InvalidRequest(f"{consumer!r} is not the consumer of a queue or subscription.")
+    source = _sources(services).get(consumer)
+    if source is None or source.kind is not Kind.SERVICE_BUS:
+        raise InvalidRequest(f"{consumer!r} is not the consumer of a queue or subscription.")
+    async with connected(services, source) as broker:
+        return await queues.first_active(broker, source, limit)
+
+
+def _sources(services: Services) -> dict[str, Source]:
+    """A `once` helper that several functions call has no backlog of its own."""
+    sources: dict[str, Source] = {}
+    for source in (*consumer_sources(services), *once_sources(services)):
+        is_shared = source.owner in sources
+        sources[source.owner] = Source(source.owner, Kind.OTHER) if is_shared else source
+    return sources
 
 
 async def _backlog(services: Services, source: Source, now: datetime) -> tuple[str, bool]:
     """Return a description of the source's backlog, and whether it has waiting messages that can be peeked."""
     if source.kind is Kind.EVENT_HUB:
         return await _unread_events(services, source), False
-    if source.kind is not Kind.SERVICE_BUS:
+    if source.kind not in (Kind.SERVICE_BUS, Kind.STORAGE_QUEUE):
         return "", False
     head = await queues.head_of(services, source)
     if not head.messages:
         return _NOTHING if head.is_complete else _UNKNOWN, False
     oldest = min(each.since for each in head.messages)
-    return f"waiting for {age(oldest, now)}", True
+    return f"waiting for {age(oldest, now)}", source.kind is Kind.SERVICE_BUS
 
 
 async def _unread_events(services: Services, source: Source) -> str:
-    async with services.calling(Service.EVENT_HUBS, source.entity):
-        partitions = await hubs.partitions_of(services, source.entity, source.group)
+    async with connected(services, source) as broker, broker.calling(Service.EVENT_HUBS, source.entity):
+        partitions = await hubs.partitions_of(broker, source.entity, source.group)
     if any(each.is_checkpoint_beyond_end for each in partitions):
         return f"{_UNKNOWN}: a checkpoint is beyond the end of the hub (run doctor)"
     unread = sum(each.unread for each in partitions)
