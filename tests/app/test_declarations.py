@@ -12,6 +12,8 @@ from shared import AfterRejection, Effect, Occurrence, State
 from shared.app import Connections, DeclarationError, IdempotentApp, IdempotentBlueprint, Service, declarations_of
 from shared.app.infrastructure.topology import Topology
 from shared.app.wiring.consumers import ConsumerFactory
+from shared.operations.errors import InvalidRequest
+from shared.operations.project.topology_file import plan_update
 from shared.testing import Harness
 
 from .bank import Deposit, deposit, triggers
@@ -121,6 +123,15 @@ def test_a_mistake_that_a_later_declaration_causes_in_a_consumer_fails_at_the_st
     app.register_functions(IdempotentBlueprint(topology=long_lived))
     with pytest.raises(DeclarationError, match="Raise retention="):
         start(app)
+
+
+def test_the_topology_command_also_finds_a_mistake_that_a_later_declaration_causes(app, required_options, tmp_path):
+    app.on_queue("deposits", retention=timedelta(days=28), **required_options)(deposit)
+    file = tmp_path / "topology.json"
+    file.write_text('{"queues": {"deposits": {"defaultMessageTimeToLive": "P90D"}}}')
+    app.register_functions(IdempotentBlueprint(topology=file))
+    with pytest.raises(InvalidRequest, match="Raise retention="):
+        plan_update(app, tmp_path)
 
 
 @pytest.mark.parametrize("registry", [IdempotentApp, IdempotentBlueprint])

@@ -8,7 +8,7 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
 
-from ...app import Connections, DeclarationError, declarations_of
+from ...app import Connections, DeclarationError, IdempotentApp, declarations_of
 from ...app.configuration.names import binding_settings, name_settings
 from ...app.declarations import Declarations
 from ...app.infrastructure.checks import deployment_problems
@@ -16,6 +16,7 @@ from ...app.infrastructure.old_topology import OLD_FILE, old_file_conflict
 from ...app.infrastructure.rules import RESERVED_RULE
 from ...app.infrastructure.topology import Topology
 from ...app.wiring.discovery import connect_once
+from ...app.wiring.runtime import check_declarations
 from ..errors import InvalidRequest
 from .deployment import CHECK_REQUIREMENTS, SAMPLE_ENTRIES, add_settings, deployment_section
 from .dropped_messages import drop_warnings
@@ -164,6 +165,8 @@ def _declarations_with_file(app: object, path: Path) -> Declarations:
     try:
         connect_once(app)
         declarations = declarations_of(app)
+        if isinstance(app, IdempotentApp):  # Each decorator has checked only its own consumer.
+            check_declarations(declarations, declarations.consumers)
         used, configured = declarations.topology_file, Topology.read(path) if path.exists() else None
         if conflict := old_file_conflict(declarations):
             raise InvalidRequest(conflict)
