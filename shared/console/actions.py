@@ -22,11 +22,17 @@ from .pending_operations import OPERATIONS, resolution
 from .previews import Preview, Previews
 from .rendering import Renderer, section_of
 from .runs import Plan, Results, Row, Run, Runs
+from .session_repair import repair_plan
 
 _MAX_MESSAGES = 1_000
 """The maximum number of messages in one action. It keeps the wait for its result to about a minute."""
 _MAX_ROWS = 100
 """The maximum number of result rows that a page shows. The totals still include all rows."""
+_REFRESH_SECONDS = 2
+_UNKNOWN_RUN = (
+    "The console no longer knows this action. A restart, such as a reload of `dev`, interrupts it. Check the audit "
+    "trail, and start it again if it is still needed."
+)
 _UNKNOWN_PLAN = (
     "This preview has expired, or the console has restarted since it was confirmed. In that case the action may still "
     "be running. Check the audit trail."
@@ -46,6 +52,7 @@ class Actions:
             web.post("/{section:dead-letters|parked}/{action:resubmit|discard}", self._preview_messages),
             web.post("/{section:effects|outbox|sessions|claims|lines}/{action}", self._preview_pending),
             web.post("/do", self._confirm),
+            web.get("/do", self._follow),
         ]
 
     async def stop(self, _: web.Application) -> None:
@@ -119,6 +126,8 @@ class Actions:
     def _plan(self, preview: Preview) -> Plan:
         if preview.section in SOURCES:
             return self._plan_for_messages(preview)
+        if (preview.section, preview.action) == ("sessions", "repair"):
+            return repair_plan(self._services, preview.names, preview.form.get("without"))
         return self._plan_for_pending(preview)
 
     async def _preview(self, request: web.Request, preview: Preview) -> web.Response:
@@ -135,6 +144,23 @@ class Actions:
         id, why = str(form.get("plan", "")), str(form.get("why", "")).strip()
         async with self._starting:
             run = self._runs.get(id) or await self._start(id, why)
+        if run.plan.shows_progress:
+            raise web.HTTPSeeOther(f"/do?plan={id}")
+        return await self._result(request, run)
+
+    async def _follow(self, request: web.Request) -> web.Response:
+        """Show the progress of a confirmed action, and then its result."""
+        run = self._runs.get(request.query.get("plan", ""))
+        if run is None:
+            raise InvalidRequest(_UNKNOWN_RUN)
+        if run.task.done() or not run.plan.shows_progress:
+            return await self._result(request, run)
+        values = {"section": run.plan.section, "plan": run.plan, "progress": run.results.progress}
+        response = self._renderer.page(request, "running.html", values)
+        response.headers["Refresh"] = str(_REFRESH_SECONDS)
+        return response
+
+    async def _result(self, request: web.Request, run: Run) -> web.Response:
         await asyncio.shield(run.task)
         return self._page(request, run.plan, run.results, done=True)
 
@@ -154,6 +180,7 @@ class Actions:
             "rows": sorted(results.rows, key=lambda row: row.changes)[:_MAX_ROWS],
             "counts": Counter(row.outcome for row in results.rows),
             "error": results.error,
+            "gaps": results.gaps,
             "plan_id": None,
             "draft": None,
             "done": False,

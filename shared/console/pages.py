@@ -82,12 +82,15 @@ class Pages:
 
     async def _overview(self, request: web.Request) -> web.Response:
         services, gaps, now = self._services, Gaps(), datetime.now(UTC)
+        figure_gaps = Gaps()  # An error in `gaps` withholds advice, which does not depend on the figures.
         found, consumers, unsent, shares = await asyncio.gather(
             report(services, gaps),
-            traffic.traffic(services, now, gaps),
-            gaps.collect(asyncio.gather(outbox.oldest_unsent(services))),
+            traffic.traffic(services, now, figure_gaps),
+            figure_gaps.collect(asyncio.gather(outbox.oldest_unsent(services))),
             duplicates(services),
         )
+        reported = set(map(str, gaps.errors))
+        gaps.errors += [error for error in figure_gaps.errors if str(error) not in reported]
         counts = Counter[str]()
         for group in chain(found.groups, *(each.related for each in found.groups)):
             counts[group.command] += group.count

@@ -20,7 +20,7 @@ from ..operations.failed_messages.causes import cause_of
 from ..operations.stuck_work.effects import unresolved
 from ..operations.text import age, escaped, labelled, moment, tally
 from .auth import Auth
-from .steps import control_of
+from .steps import control_of, giving_up
 
 type CommandLine = Callable[[Sequence[str]], str]
 """Formats arguments as a command to paste into a shell."""
@@ -54,7 +54,7 @@ class Renderer:
             finalize=_visible,
         )
         templates.globals.update(form_token=auth.form_token, target=target, titles=_TITLES)
-        templates.globals.update(url=_url, unresolved=unresolved, control_of=control_of)
+        templates.globals.update(url=_url, unresolved=unresolved, control_of=control_of, giving_up=giving_up)
         templates.filters.update(moment=moment, age=age, command_line=command_line, tally=tally, labelled=labelled)
         templates.filters.update(cause=cause_of)
         templates.filters.update(

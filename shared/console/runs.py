@@ -6,7 +6,8 @@ from dataclasses import dataclass, field
 from http import HTTPStatus
 
 from ..operations.audit.trail import Audit
-from ..operations.errors import InvalidRequest, ServiceUnavailable
+from ..operations.errors import Gaps, InvalidRequest, ServiceUnavailable
+from ..operations.stuck_work.pending import Step
 from .rendering import explanation
 
 _MAX_FINISHED = 100
@@ -22,6 +23,7 @@ class Row:
     detail: str
     changes: bool = True
     diff: Sequence[str] = ()
+    next_step: Step | None = None
 
 
 @dataclass(slots=True)
@@ -31,6 +33,9 @@ class Results:
     rows: list[Row] = field(default_factory=list)
     code: int = HTTPStatus.OK
     error: str = ""
+    gaps: Gaps = field(default_factory=Gaps)
+    progress: tuple[int, int] | None = None
+    """The numbers of finished messages and of all messages, if the action reports them."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -42,6 +47,8 @@ class Plan:
     destructive: bool
     filters: Mapping[str, str] = field(default_factory=dict)
     """The filters of the list page that the operator returns to afterwards."""
+    shows_progress: bool = False
+    """Whether the action can take minutes, so that a page shows its progress instead of waiting for its result."""
 
     async def perform(self, audit: Audit | None, results: Results) -> None:
         """If the action fails partway, `results` has the error and the rows up to that point."""

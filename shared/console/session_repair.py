@@ -1,0 +1,34 @@
+"""Defines the console's action for `sessions repair`."""
+
+from collections.abc import Sequence
+
+from ..operations.audit.trail import Audit
+from ..operations.environment.services import Services
+from ..operations.stuck_work.session_repair import Repair, Repaired
+from .runs import Plan, Results, Row
+
+
+def repair_plan(services: Services, names: Sequence[str], without: str | None) -> Plan:
+    """`without` is the first awaited message, if it is to be given up."""
+
+    async def run(audit: Audit | None, results: Results) -> None:
+        def show(finished: int, total: int) -> None:
+            results.progress = finished, total
+
+        def report(result: Repaired) -> None:
+            results.rows.append(_row(result, dry_run=audit is None, gives_up=without is not None))
+
+        repair = Repair(services=services, audit=audit, gaps=results.gaps, without=without, progress=show)
+        await repair.run(names, report)
+
+    title = "Repair" if without is None else f"Repair without {without}"
+    return Plan(title, "sessions", run, destructive=without is not None, shows_progress=True)
+
+
+def _row(result: Repaired, *, dry_run: bool, gives_up: bool) -> Row:
+    detail = result.summary(dry_run=dry_run)
+    if not result.problem:
+        return Row(result.name, "would be repaired" if dry_run else "repaired", detail)
+    outcome = "would stay blocked" if dry_run else "still blocked"
+    is_worth_confirming = dry_run and (gives_up or result.resubmitted > 0)
+    return Row(result.name, outcome, detail, changes=is_worth_confirming, next_step=result.next_step)

@@ -1,0 +1,130 @@
+"""Tests the repair of a blocked session in the console."""
+
+import asyncio
+import html
+import re
+
+from azure.servicebus import ServiceBusMessage
+
+from shared.console.steps import Control, control_of
+from shared.idempotency import Create, Rejected
+from shared.operations.audit.trail import find_actions
+from shared.operations.stuck_work import sessions
+from shared.operations.stuck_work.pending import WHY, Step
+from shared.transports.resubmission import MESSAGE_ID
+from tests.console.test_console_recovery import console, value_of  # noqa: F401
+from tests.support.hotel import booking
+from tests.support.waiting import eventually
+
+ROOM = "<b>&1"
+SESSION = f"stays:{ROOM}"
+
+
+async def work(hotel, count):
+    """Settle the session's next messages as the function does."""
+    async with hotel.services.service_bus().get_queue_receiver("stays", session_id=ROOM) as receiver:
+        for _ in range(count):
+            [message] = await receiver.receive_messages(1, 30)
+            first_id = (message.application_properties or {}).get(MESSAGE_ID.encode(), b"").decode()
+            body = b"".join(message.body)
+            outcome = await hotel.deliver(body, first_id or message.message_id, "stays", session_id=ROOM)
+            if isinstance(outcome, Rejected):
+                await receiver.dead_letter_message(message, outcome.reason.value, outcome.description)
+            else:
+                await receiver.complete_message(message)
+
+
+async def block(hotel):
+    """Block the session with three messages, each of which needs those before it."""
+    bodies = [booking(ROOM, fault="Refused"), booking(ROOM), booking(ROOM, after=1)]
+    messages = [ServiceBusMessage(body, message_id=f"m{n}", session_id=ROOM) for n, body in enumerate(bodies)]
+    async with hotel.services.service_bus().get_queue_sender("stays") as sender:
+        await sender.send_messages(messages)
+    await work(hotel, 3)
+
+
+def buttons(page):
+    return re.findall("<button[^>]*>(.*?)</button>", page)
+
+
+async def page_with(words, console, preview):  # noqa: F811
+    async def probe():
+        page = await console.get(f"/do?plan={value_of('plan', preview)}")
+        return words in page and page
+
+    return await eventually(probe, seconds=120)
+
+
+async def test_a_session_is_previewed_and_repaired_with_progress(hotel, console):  # noqa: F811
+    await block(hotel)
+    await hotel.rooms.commit(ROOM, [Create("fixed", {"id": "fixed"})])
+    card = await console.get("/sessions")
+    assert f"<h2>{html.escape(SESSION)} " in card
+    assert buttons(card) == ["Repair…", "Unblock…"]
+    overview = await console.get("/")
+    assert (buttons(overview)[0], 'action="/sessions/repair"' in overview) == ("Repair…", True)
+
+    preview = await console.post("/sessions/repair", name=value_of("name", overview))
+    assert ("3 would be resubmitted" in preview, "cannot be undone" in preview) == (True, False)
+    assert (hotel.counts("stays"), await find_actions(hotel.services)) == ((0, 3), [])
+
+    assert "Running: Repair" in await console.confirm(preview)
+    await page_with("0 of 3 messages", console, preview)
+    await work(hotel, 1)
+    await page_with("1 of 3 messages", console, preview)
+    assert "1 of 3 messages" in await console.confirm(preview)
+    assert "Refresh" in (await console.client.get(f"/do?plan={value_of('plan', preview)}")).headers
+    await work(hotel, 2)
+    assert "3 resubmitted. The session is open." in await page_with("Result: Repair", console, preview)
+    assert (await hotel.nights(ROOM), hotel.counts("stays")) == (3, (0, 0))
+    audited = {(each.message_id, each.why, each.outcome) for each in await find_actions(hotel.services)}
+    assert audited == {(f"m{n}", "Checked.", "succeeded") for n in range(3)}
+
+
+async def test_a_repair_that_stops_offers_the_next_step(hotel, console):  # noqa: F811
+    await block(hotel)
+    preview = await console.post("/sessions/repair", name=SESSION)
+    await console.confirm(preview)
+    await work(hotel, 3)
+    result = await page_with("Result: Repair", console, preview)
+    assert "1 still blocked" in result
+    assert buttons(result) == ["Repair…", "Repair without the first message…"]
+
+
+async def test_a_session_whose_first_dead_letter_is_gone_is_repaired_without_it(hotel, console):  # noqa: F811
+    await block(hotel)
+    await console.confirm(await console.post("/dead-letters/discard", name="stays:1"))
+    assert "Confirm" not in buttons(await console.post("/sessions/repair", name=SESSION))
+    card = await console.get("/sessions")
+    assert buttons(card) == ["Repair…", "Repair without the first message…", "Unblock…"]
+    overview = await console.get("/")
+    assert "Incomplete" in overview, "the app's event hubs cannot be read, which must not withhold the advice"
+    assert value_of("without", overview) == value_of("without", card) == "m0"
+
+    await console.post("/sessions/repair", 409, name=SESSION, without="m1")
+    preview = await console.post("/sessions/repair", name=SESSION, without="m0")
+    assert "This cannot be undone" in preview
+    assert [each.message_id for each in await sessions.find(hotel.services)] == ["m0"]
+    await console.confirm(preview)
+    await work(hotel, 2)
+    assert "The session is open." in await page_with("Result: Repair without m0", console, preview)
+    assert (await hotel.nights(ROOM), hotel.counts("stays")) == (2, (0, 0))
+
+
+async def test_stopping_the_console_interrupts_a_repair(hotel, console):  # noqa: F811
+    await block(hotel)
+    preview = await console.post("/sessions/repair", name=SESSION)
+    await console.confirm(preview)
+    await page_with("0 of 3 messages", console, preview)
+    [repair] = [task for task in asyncio.all_tasks() if task.get_coro().__qualname__ == "Plan.perform"]
+    await console.client.close()
+    assert (repair.cancelled(), hotel.counts("stays")[1]) == (True, 3)
+
+
+async def test_the_page_of_an_unknown_action_names_the_next_step(console):  # noqa: F811
+    assert "start it again" in await console.get("/do?plan=0", 409)
+
+
+def test_one_button_repairs_several_sessions():
+    step = Step("", ("sessions", "repair", "stays:1", "stays:2", *WHY), takes_many=True)
+    assert control_of(step) == Control("Repair…", "sessions/repair", [("name", "stays:1"), ("name", "stays:2")])
