@@ -1,4 +1,4 @@
-"""The `parked` command manages event hub and webhook events that failed and were saved (parked) for an operator."""
+"""The `parked` command manages the rejected messages that the app has saved (parked) for an operator."""
 
 import click
 
@@ -7,9 +7,8 @@ from .failed_messages import ACTIONS
 command = click.Group(
     "parked",
     ACTIONS,
-    help="""Failed events from event hubs and webhooks.
+    help="""Rejected messages of event hubs, webhooks and `@app.once` functions.
 
-    These sources have no dead-letter queue, so the app saves (parks) a rejected event in a table. The messages that an
-    `@app.once` function has parked are here too. For parked outgoing messages, see `outbox`.
+    The app cannot dead-letter these, so it saves (parks) them in a table. For parked outgoing messages, see `outbox`.
     """,
 )
