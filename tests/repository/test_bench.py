@@ -1,5 +1,6 @@
 """Checks how the benchmarks publish their figures, which messages they deliver, and the totals that they verify."""
 
+import re
 from dataclasses import replace
 from datetime import UTC, datetime
 from pathlib import Path
@@ -42,11 +43,15 @@ def test_only_a_resend_has_a_later_place_in_the_queue(
     assert (copy.system_properties != original.system_properties) == is_enqueued_again
 
 
-def test_the_main_readme_quotes_cost_json() -> None:
-    text, costs = " ".join(Path(cost.ROOT, "README.md").read_text().split()), cost.read()
-    ours = ("this library, default telemetry", "this library, no telemetry", "this library, once")
-    for name in (*ours, "by hand: transactional batch"):
-        assert f"{costs[name]['new'].cpu_ratio:.1f} times" in text, name
+def test_the_main_readme_quotes_the_benchmarks() -> None:
+    text = " ".join(Path(cost.ROOT, "README.md").read_text().split())
+    new = {name: phases[Phase.NEW].cpu_ratio for name, phases in cost.read().items()}
+    by_hand = new["by hand: transactional batch"]
+    default = new["this library, default telemetry"] / by_hand
+    without_telemetry = new["this library, no telemetry"] / by_hand
+    assert f"{default:.1f} times as much CPU as a hand-written batch, or {without_telemetry:.1f} times" in text
+    [table_keys] = re.findall(r"\| this library, once \| ([\d.]+) ×", PAGE.read_text())
+    assert f"{float(table_keys):.1f} times as much CPU as two hand-written calls" in text
 
 
 def test_make_bench_runs_every_benchmark_module() -> None:
