@@ -8,6 +8,8 @@ import pytest
 from azure.servicebus import ServiceBusMessage
 
 from shared.operations.audit.trail import Audit, find_actions
+from shared.operations.environment.services import Services
+from shared.operations.environment.target import Target
 from shared.operations.errors import ServiceUnavailable
 from shared.operations.failed_messages.dead_letters import DeadLetters
 from shared.operations.failed_messages.lock_errors import NotOpened
@@ -15,7 +17,9 @@ from shared.operations.failed_messages.model import Selection
 from shared.operations.failed_messages.parked import ParkedEvents
 from shared.operations.failed_messages.resubmission import Discard, Resubmission
 from shared.parking.reading import ParkedRows
+from tests.operations.stuck_work.test_once_commands import shop, stop  # noqa: F401
 from tests.support.hotel import booking
+from tests.support.terminal import WHY
 
 STATES = {Discard: "Discarded", Resubmission: "Resubmitted"}
 BOTH_ORDERS = pytest.mark.parametrize(("first", "second"), [(Resubmission, Discard), (Discard, Resubmission)])
@@ -62,7 +66,8 @@ async def test_an_event_that_was_settled_after_the_listing_is_left_alone(hotel, 
     await hotel.park(booking("1"), "e1")
     late, early = await listed_for(hotel.services, second), await listed_for(hotel.services, first)
     await early()
-    assert f"Another command has marked it as {STATES[first]}" in await late()
+    said = await late()
+    assert ("UNAVAILABLE" in said, f"Another command has marked it as {STATES[first]}" in said) == (True, True)
     assert await hotel.nights("1") == (first is Resubmission)
     assert await states(hotel.services) == [STATES[first]]
     assert await audited(hotel.services) == [(STATES[first], "succeeded")]
@@ -81,6 +86,21 @@ async def test_an_event_in_the_running_batch_is_left_alone(hotel, first, second)
     assert await hotel.nights("1") == (first is Resubmission)
     assert await states(hotel.services) == [STATES[first]]
     assert await audited(hotel.services) == [(STATES[first], "succeeded")]
+
+
+@BOTH_ORDERS
+async def test_a_message_that_once_has_parked_is_left_alone(shop, first, second):  # noqa: F811
+    key, _ = await stop(shop, "mail")
+    await shop.cli.json("effects", "resolve", key, "mail", "--not-done", *WHY)
+    services = Services.of(shop.app, Target("the test", shop.cli.settings))
+    try:
+        late, early = await listed_for(services, second), await listed_for(services, first)
+        await early()
+        assert f"Another command has marked it as {STATES[first]}" in await late()
+        assert await states(services) == [STATES[first]]
+    finally:
+        await services.close()
+    assert len(await shop.queued("mail")) == (first is Resubmission)
 
 
 @pytest.mark.parametrize("source", [ParkedEvents, DeadLetters])
