@@ -448,6 +448,7 @@ async def test_the_console_shows_the_command_and_changes_nothing(shop):
         await operator.sign_in(client)
         overview = await (await client.get("/")).text()
         assert "dead-letters resubmit --consumer labels-poison" in overview
+        assert "Resubmit…" not in overview
         for answer in (
             await client.get("/dead-letters", params={"consumer": POISON}),
             await operator.posts(client, "/dead-letters/resubmit", consumer=POISON, listed="yes"),
