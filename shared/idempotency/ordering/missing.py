@@ -19,17 +19,22 @@ def entry_for(key: str, delivery: Delivery) -> dict[str, Any]:
     """Describe a message. `key` is its key digest, or "" if it has no key."""
     entry = {"messageId": delivery.message_id, "key": key}
     if not delivery.message_id:
-        entry["bodyHash"] = hashlib.sha256(delivery.body).hexdigest()[:16]
+        entry["bodyHash"] = _body_hash(delivery)
     return entry
 
 
-def replaced_by(delivery: Delivery) -> Entry:
-    """Describe the message that an operator has edited to make this one. It has no names if there is none."""
-    return {"messageId": str(delivery.properties.get(REPLACES) or ""), "key": ""}
+def before_renaming(delivery: Delivery) -> Entry | None:
+    """Describe the message as it was before an operator gave it a new id. Return None if nobody has."""
+    old_id = delivery.properties.get(REPLACES)
+    if old_id is None or old_id == (delivery.message_id or ""):
+        return None
+    if old_id:
+        return {"messageId": str(old_id), "key": ""}
+    return {"messageId": None, "key": "", "bodyHash": _body_hash(delivery)}
 
 
-def is_renamed(delivery: Delivery) -> bool:
-    return delivery.properties.get(REPLACES) not in (None, "", delivery.message_id)
+def _body_hash(delivery: Delivery) -> str:
+    return hashlib.sha256(delivery.body).hexdigest()[:16]
 
 
 def names_of(entry: Entry) -> list[Name]:

@@ -14,7 +14,7 @@ from ...idempotency.errors import Unwanted
 from ...idempotency.identity.identification import partition_of
 from ...idempotency.identity.keys import KeyPart
 from ...idempotency.identity.resend import identified
-from ...idempotency.ordering.missing import Entry, entry_for, is_renamed, replaced_by
+from ...idempotency.ordering.missing import Entry, before_renaming, entry_for
 from ...idempotency.storage.partition_key import PartitionKey
 from ...transports.cloud_events import deliveries_in, in_binary
 from ...transports.event_hubs import StreamConsumer
@@ -184,8 +184,9 @@ def session_entries(declared: Declared | None, message: Delivery) -> list[tuple[
         if partition is None:
             continue
         entries.append((partition, entry_for(key.digest if key else "", delivery)))
-        if is_renamed(delivery):
-            entries.append((partition, replaced_by(delivery)))
+        original = before_renaming(delivery)
+        if original:
+            entries.append((partition, original))
     return entries
 
 

@@ -1,6 +1,8 @@
 """Messages that build on each other, and one of them is refused: nothing behind it overtakes it without a word."""
 
+import json
 from dataclasses import replace
+from functools import partial
 from typing import Any
 
 import pytest
@@ -19,10 +21,12 @@ from shared.idempotency import (
     Superseded,
     TransientFailure,
     UnitOfWork,
+    Upsert,
     unblock,
 )
-from shared.idempotency.ordering.backlog import line_id
+from shared.idempotency.ordering.backlog import entries_of, line_id
 from shared.idempotency.ordering.missing import REPLACES
+from shared.idempotency.ordering.session_gaps import give_up_first
 from tests.support.counter import Bench, delivery, kinds
 
 POISON = {"amount": 0}
@@ -213,3 +217,86 @@ async def test_an_awaited_message_that_ends_stale_unblocks_the_session():
     await steps.consume(delivery(POISON))
     assert isinstance(await replace(steps, handler=overtaken).consume(delivery(POISON)), Stale)
     assert isinstance(await steps.consume(delivery(message_id="2")), Processed)
+
+
+async def blocked(bench, count):
+    """Block the session with a refused message "0", and `count` messages behind it."""
+    steps = stepping(bench)
+    await steps.consume(delivery(POISON, message_id="0"))
+    for number in range(1, count + 1):
+        assert reason(await steps.consume(delivery(message_id=str(number)))) is Reason.BLOCKED
+    return steps
+
+
+async def waiting(bench):
+    session = await bench.memory.read("1", line_id("add"))
+    return [each["messageId"] for each in await entries_of(bench.memory, "1", "add", session.body["awaited"])]
+
+
+async def calls_for(bench, steps, message):
+    bench.store.calls.clear()
+    await steps.consume(message)
+    return list(bench.store.calls)
+
+
+async def test_a_blocked_message_costs_the_same_at_any_backlog_and_a_healthy_one_a_read_and_a_commit():
+    bench = Mendable()
+    steps = await blocked(bench, 30)
+    costs = [await calls_for(bench, steps, delivery(message_id=str(number))) for number in range(31, 1_100)]
+    assert all(each == costs[0] for each in costs)
+    assert len((await bench.memory.read("1", line_id("add"))).body["awaited"]) == 21
+    bench.mended = True
+    assert await waiting(bench) == [str(number) for number in range(1_100)]
+    for number in range(1_100):
+        assert isinstance(await steps.consume(delivery(None if number else POISON, message_id=str(number))), Processed)
+    handlers_own = ["read"]
+    assert await calls_for(bench, steps, delivery(message_id="new")) == ["read", *handlers_own, "commit"]
+
+
+async def test_a_slow_unblock_does_not_delete_the_slots_of_the_next_block():
+    bench = Mendable()
+    await blocked(bench, 25)
+    bench.store.on_read = [None, partial(blocked, bench, 26)]  # after the commit, when the slots are read
+    await unblock(bench.store, "1", "add")
+    assert await waiting(bench) == [str(number) for number in range(27)]
+
+
+async def test_a_slot_is_not_recorded_over_a_concurrent_change():
+    bench = Mendable()
+    steps = await blocked(bench, 25)
+    bench.store.on_commit = [partial(stepping(bench).consume, delivery(message_id="other"))]
+    await steps.consume(delivery(message_id="late"))
+    assert (await waiting(bench))[-3:] == ["25", "other", "late"]
+
+
+async def test_only_the_first_message_can_be_given_up():
+    bench = Mendable()
+    await blocked(bench, 2)
+    with pytest.raises(LookupError, match="1 is not the first"):
+        await give_up_first(bench.memory, "1", "add", "1")
+    await give_up_first(bench.memory, "1", "add", "0")
+    assert await waiting(bench) == ["1", "2"]
+
+
+async def test_a_duplicate_of_an_edited_message_does_not_release_another_without_an_id():
+    bench = Mendable()
+    steps = replace(stepping(bench), identity=lambda each: json.loads(each.body).get("id"))
+    first, second = (delivery({"amount": 0, "id": id}, message_id=None) for id in "ab")
+    edited = renamed(None, None, {"amount": 1, "id": "a"})
+    ends = [await steps.consume(each) for each in (first, second, edited, edited, delivery({"amount": 1, "id": "c"}))]
+    assert kinds(ends) == [Rejected, Rejected, Processed, Duplicate, Rejected]
+
+
+async def test_a_message_that_got_its_id_during_a_rollback_keeps_its_slot():
+    bench = Mendable()
+    steps = await blocked(bench, 20)
+    await steps.consume(delivery(message_id=None))
+    await steps.consume(delivery(message_id="last"))
+    session = await bench.memory.read("1", line_id("add"))
+    listed_by_old_release = {"messageId": "new", "key": "", "reason": "Blocked"}
+    body = {**session.body, "awaited": [*session.body["awaited"], listed_by_old_release]}
+    await bench.memory.commit("1", [Upsert(session.id, body)])
+    bench.mended = True
+    order = [*(delivery(message_id=str(n)) for n in range(21)), renamed(None, "new"), delivery(message_id="last")]
+    assert kinds([await steps.consume(each) for each in order]) == [Processed] * 23
+    assert await waiting(bench) == []
