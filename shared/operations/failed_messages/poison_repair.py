@@ -9,7 +9,6 @@ every command reads the audit trail after it has received a message that another
 sends nothing, or the second knows that it may have.
 """
 
-import asyncio
 from collections.abc import Awaitable, Callable, Collection, Sequence
 from contextlib import aclosing
 from dataclasses import dataclass, field, replace
@@ -32,7 +31,7 @@ from .edits import Edit, diff
 from .model import Selection
 from .poison_messages import HIDDEN, Poisoned, PoisonMessages
 from .poison_receiver import PoisonReceiver
-from .resubmission import DISCARDED, RESUBMITTED, Disposition, Report, Result
+from .resubmission import DISCARDED, RESUBMITTED, Disposition, Report, Result, even_if_cancelled
 
 _NEVER_EXPIRES = -1
 _CLOCK_SKEW = timedelta(days=1)
@@ -107,7 +106,7 @@ class PoisonRepair:
                 # A message that fails again comes back, and would be sent without end.
                 older = [each for each in selected if each.opened.failed.since < receiver.started_at]
                 newer += len(selected) - len(older)
-                await _even_if_cancelled(self._carry_out(audit, older, change, report))
+                await even_if_cancelled(self._carry_out(audit, older, change, report))
                 if self.selection.names and not missing:
                     return True
             unseen = await receiver.unseen()
@@ -202,13 +201,3 @@ async def _discard(receiver: PoisonReceiver, message: Poisoned) -> str | None:
 async def _client(broker: Services, queue: str) -> QueueClient:
     async with broker.calling(Service.STORAGE, queue):
         return queue_client(broker, queue)
-
-
-async def _even_if_cancelled(work: Awaitable[None]) -> None:
-    """Finish the current page after Ctrl-C, so that no message stays behind whose copy was sent."""
-    task = asyncio.ensure_future(work)
-    try:
-        await asyncio.shield(task)
-    except asyncio.CancelledError:
-        await task
-        raise
