@@ -65,7 +65,7 @@ var logAlerts = [
   }
   {
     name: 'line-stopped'
-    description: 'A session is blocked by a rejected message; later messages are dead-lettered. Run "idempotent-consumers sessions list", fix the cause and resubmit them in order.'
+    description: 'A session is blocked by a rejected message; later messages are dead-lettered. Run "idempotent-consumers sessions list", fix the cause, and run the repair command that it prints.'
     query: loadTextContent('../queries/alerts/line-stopped.kql')
     severity: error
     window: 'PT15M'

@@ -121,7 +121,7 @@ class Unaccounted(Rejection):
 
 
 class Blocked(Rejection):
-    """An earlier message of the session was rejected. Resubmit that message first."""
+    """An earlier message of the session was rejected. Repair the session."""
 
     reason = Reason.BLOCKED
 

@@ -112,7 +112,7 @@ def _message(event: Event, fields: Fields) -> str:
         case Parked():
             return f"{event.consumer}: parked {which}: {event.reason}"
         case LineBroken(stopped=True):
-            behind = "Later messages are dead-lettered. Resubmit this message first, then the others in order."
+            behind = "Later messages are dead-lettered. Run `sessions list` for the command that repairs it."
             return f"{event.consumer}: {event.reason} blocks the session of {which}. {behind}"
         case LineBroken():
             return f"{event.consumer}: the session continues without {which}: {event.reason}"

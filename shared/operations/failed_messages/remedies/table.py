@@ -33,7 +33,7 @@ REMEDIES: Mapping[str, Step] = {
     "Failed": Step("Deploy a fix, or restore the service that the handler calls.", ("resubmit",)),
     "Uncertain": Step("Resolve the in-doubt call first.", ("resubmit",)),
     "Unaccounted": Step("Lift the refusal or close the calls first.", ("resubmit",)),
-    "Blocked": Step("Resubmit it once no earlier message blocks its session.", ("resubmit",)),
+    "Blocked": Step("If its session is still blocked, repair that instead. Otherwise resubmit it.", ("resubmit",)),
     "MaxDeliveryCountExceeded": Step("Wait for the outage to end, or fix the deployment.", ("resubmit",)),
     "TTLExpiredException": Step("Check that the app is running.", ("resubmit",)),
 }
