@@ -132,12 +132,14 @@ async def test_ten_times_the_items_take_about_ten_times_the_work(item, cause):
         assert count <= 13 * few.work[kind], kind
 
 
-async def test_the_command_for_rare_causes_selects_no_message_of_another_group():
-    incident = Incident(uncommitted(number, word(min(number, 20))) for number in range(FEW))
+@pytest.mark.parametrize(("item", "name"), [(uncommitted, "stays:{}"), (session, "item{}")])
+async def test_the_command_for_rare_causes_selects_nothing_of_another_group(item, name):
+    incident = Incident(item(number, word(min(number, 20))) for number in range(FEW))
     groups = await incident.status()
     selected = [incident.selected_by(group.next_step) for group in groups]
     assert [len(names) for names in selected] == [group.count for group in groups] == [1] * 9 + [11, 10]
-    assert sorted(name for names in selected for name in names) == sorted(each.name for each in incident.messages)
+    first = int(item is uncommitted)  # Sequence numbers begin at 1.
+    assert {each for names in selected for each in names} == {name.format(first + number) for number in range(FEW)}
     assert [group.description.startswith("Other causes") for group in groups] == [False] * 9 + [True, False]
 
 

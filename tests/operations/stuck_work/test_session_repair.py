@@ -1,0 +1,175 @@
+"""Tests `sessions repair` with the real SDKs, on Cosmos DB and on Table storage."""
+
+import asyncio
+from contextlib import asynccontextmanager
+from dataclasses import replace
+
+import pytest
+from azure.servicebus import ServiceBusMessage
+
+from shared.idempotency import Create, Delivery, Rejected
+from shared.idempotency.documents.ids import BACKLOG_PREFIX
+from shared.operations.audit.trail import find_actions
+from shared.transports.resubmission import as_first_sent
+from tests.support.hotel import booking
+from tests.support.terminal import WHY, choices, with_reason
+from tests.support.waiting import eventually
+
+APP = "tests.operations.stores_app:app"
+STORES = pytest.mark.parametrize(
+    ("queue", "container"), [("table-stays", "rooms"), ("hierarchical-stays", "hierarchical")]
+)
+QUEUE, SESSION = "table-stays", "table-stays:1"
+
+
+@asynccontextmanager
+async def working(hotel, queue=QUEUE):
+    """Settle the messages of session 1 as the function does."""
+    consumer = hotel.services.consumers[queue].consumer
+
+    async def work(receiver):
+        while True:
+            for message in await receiver.receive_messages(1, 1):
+                properties = {
+                    name.decode(): value.decode() for name, value in (message.application_properties or {}).items()
+                }
+                delivery = Delivery(
+                    source=queue, message_id=message.message_id, body=b"".join(message.body), properties=properties
+                )
+                outcome = await consumer.consume(as_first_sent(delivery))
+                if isinstance(outcome, Rejected):
+                    await receiver.dead_letter_message(message, outcome.reason.value, outcome.description)
+                else:
+                    await receiver.complete_message(message)
+
+    def is_idle():
+        counts = hotel.bus.statistics()["queues"][queue]
+        return counts["active"] == counts["locked"] == 0
+
+    async with hotel.services.service_bus().get_queue_receiver(queue, session_id="1") as receiver:
+        task = asyncio.create_task(work(receiver))
+        try:
+            yield
+            await eventually(is_idle, seconds=120)
+        finally:
+            task.cancel()
+            await asyncio.gather(task, return_exceptions=True)
+
+
+async def block(hotel, count, queue=QUEUE, **bodies):
+    """Dead-letter `count` bookings, each of which needs all those before it. `bodies` replaces some, by their ids."""
+    bodies = {f"m{n}": booking("1", after=n, fault="" if n else "Refused") for n in range(count)} | bodies
+    async with working(hotel, queue), hotel.services.service_bus().get_queue_sender(queue) as sender:
+        await sender.send_messages(
+            [ServiceBusMessage(body, message_id=id, session_id="1") for id, body in bodies.items()]
+        )
+    [session] = (await hotel.cli.json("sessions", "list", code=1))["items"]
+    return session
+
+
+async def fix(hotel, container="rooms", partition="1"):
+    await hotel.services.runtime.stores[container].commit(partition, [Create("fixed", {"id": "fixed"})])
+
+
+async def next_step(hotel):
+    [group] = (await hotel.cli.json("status", code=1))["groups"]
+    return group["next_step"]
+
+
+@STORES
+async def test_the_printed_command_repairs_a_session_whose_slots_stay_hidden(hotel, queue, container):
+    session = await block(hotel, 30, queue)
+    store, partition = hotel.services.runtime.stores[container], session["partition"]
+    await fix(hotel, container, partition)
+    assert session["description"] == "Waits for m0 (Refused), with 29 behind it."
+
+    assert [each.id for each in await store.find(partition, {}, limit=100)] == ["fixed"]
+    queries = hotel.services.queries(container)
+    shown = [each.id async for each in queries.scan(partition)] + [
+        each.id for each in await queries.newest(partition, 100)
+    ]
+    assert not any(id.startswith(BACKLOG_PREFIX) for id in shown)
+    assert len(await queries.with_prefix(BACKLOG_PREFIX, 100)) == 30
+    assert "line-" not in (await hotel.cli("documents", "list", container)).out
+
+    arguments = (await next_step(hotel))["arguments"]
+    assert arguments == ["sessions", "repair", session["name"], "--why", "REASON"]
+    assert "30 would be resubmitted" in (await hotel.cli(*arguments[:3], "--dry-run")).out
+    assert (hotel.counts(queue), await find_actions(hotel.services)) == ((0, 30), [])
+    async with working(hotel, queue):
+        ran = await hotel.cli(*with_reason(arguments))
+    assert (ran.code, "30 resubmitted. The session is open." in ran.out) == (0, True)
+    assert ((await store.read(partition, "total")).body["nights"], hotel.counts(queue)) == (30, (0, 0))
+    assert [each.message_id for each in await find_actions(hotel.services)] == [f"m{n}" for n in range(30)]
+    assert await queries.with_prefix(BACKLOG_PREFIX, 100) == []
+
+
+async def test_slots_do_not_count_towards_the_limit_of_find_on_a_table(hotel):
+    await block(hotel, 30)
+    assert await replace(hotel.services.runtime.table("rooms"), max_scanned=5).find("1", {}, limit=10) == []
+
+
+async def test_it_stops_at_a_second_bad_message_and_names_the_edit(hotel, tmp_path):
+    await block(hotel, 4, m2=booking("1", nights="two"))
+    await fix(hotel)
+    (tmp_path / "body").write_bytes(booking("1", after=2))
+    [preview] = (await hotel.cli.json("sessions", "repair", SESSION, "--dry-run", code=1))["results"]
+    async with working(hotel):
+        [stopped] = (await hotel.cli.json("sessions", "repair", SESSION, *WHY, code=1))["results"]
+        assert (stopped == preview, stopped["resubmitted"], stopped["waiting"]) == (True, 2, 2)
+        edit = with_reason(stopped["next_step"]["arguments"])
+        await hotel.cli.json(*(tmp_path / "body" if word == "FILE" else word for word in edit))
+    async with working(hotel):
+        await hotel.cli.json(*with_reason((await next_step(hotel))["arguments"]))
+    assert (await hotel.nights("1"), hotel.counts(QUEUE)) == (4, (0, 0))
+
+
+async def test_after_a_second_rejection_repair_comes_first_and_unblock_last(hotel):
+    await block(hotel, 2, m1=booking("1"))
+    async with working(hotel):
+        [stopped] = (await hotel.cli.json("sessions", "repair", SESSION, *WHY, code=1))["results"]
+    assert "was rejected as Refused. The room is not available." in stopped["problem"]
+    steps = choices(await next_step(hotel))
+    assert steps == choices(stopped["next_step"])
+    assert [each["arguments"][1:-2] for each in steps] == [
+        ["repair", SESSION],
+        ["repair", SESSION, "--without", "m0"],
+        ["unblock", SESSION],
+    ]
+    assert (
+        "waits for m0"
+        in (await hotel.cli.json("sessions", "repair", SESSION, "--without", "m1", *WHY, code=2))["error"]
+    )
+    assert "1 would be resubmitted" in (await hotel.cli(*steps[1]["arguments"][:-2], "--dry-run")).out
+    async with working(hotel):
+        ran = await hotel.cli(*with_reason(steps[1]["arguments"]))
+    assert (ran.code, "is given up. Discard it." in ran.out) == (0, True)
+    assert (await hotel.nights("1"), hotel.counts(QUEUE)) == (1, (0, 1))
+    assert [each.parameters for each in await find_actions(hotel.services) if each.action == "give up"] == [
+        {"without": "m0"}
+    ]
+
+
+async def test_it_stops_if_the_app_does_not_run_and_loses_nothing(hotel, monkeypatch):
+    monkeypatch.setattr("shared.operations.stuck_work.session_repair._MAX_STALL", 0)
+    await block(hotel, 3)
+    [stopped] = (await hotel.cli.json("sessions", "repair", SESSION, *WHY, code=1))["results"]
+    assert ("Check that the app is running" in stopped["next_step"]["advice"], hotel.counts(QUEUE)) == (True, (3, 0))
+
+
+async def test_a_session_is_as_old_as_its_first_dead_letter(hotel):
+    await block(hotel, 1)
+    [letter] = (await hotel.cli.json("dead-letters", "list"))["messages"]
+    await asyncio.sleep(1)  # The session document's time has whole seconds.
+    await hotel.deliver(booking("1"), "later", QUEUE)
+    [session] = (await hotel.cli.json("sessions", "list", code=1))["items"]
+    [group] = (await hotel.cli.json("status", code=1))["groups"]
+    assert session["since"] == group["since"] == letter["since"]
+
+
+async def test_a_discard_says_that_a_running_repair_has_applied_the_message(hotel):
+    await block(hotel, 2)
+    await fix(hotel)
+    await hotel.deliver(booking("1", after=0, fault="Refused"), "m0", QUEUE)
+    results = (await hotel.cli.json("dead-letters", "discard", "--all", *WHY))["results"]
+    assert ["already been processed" in each["detail"] for each in results] == [True, False]

@@ -1,0 +1,138 @@
+"""The deployed app: its consumer, and the host's part in settling each session's messages one at a time."""
+
+import asyncio
+import json
+from dataclasses import replace
+from datetime import timedelta
+
+from shared.idempotency import (
+    Busy,
+    CommitConflict,
+    Effect,
+    IdempotentConsumer,
+    InboxMarker,
+    Line,
+    Malformed,
+    Refused,
+    RetentionWindow,
+    TransientFailure,
+    silent,
+)
+from shared.idempotency.errors import Unwanted
+from shared.operations.failed_messages.identification import key_of
+from shared.transports.cloud_events import deliveries_in
+from shared.transports.service_bus import DeadLetter, settlement_of
+from tests.support.effect_bench import LoopClock
+
+from . import old_release
+from .broker import CONSUMER
+from .database import Connection
+from .oracle import check_turn
+
+_DAY = 86_400
+_CALL = Effect(name="call", keys_honoured_for=timedelta(days=7))
+
+
+class App:
+    def __init__(self, world):
+        self._world = world
+        self.is_old = world.scenario.old_release == "first"
+        self.is_deployed = False
+        """Whether the code that ignores the unwanted messages is running."""
+        self.jammed = set()
+        """The sessions whose list 0.5.0 has filled."""
+
+    def consumer(self, store, *, is_old=False):
+        async def handle(number, work):
+            if is_old:
+                await old_release.keep_in_line(work)
+            await self._handle(self._world.steps[work.delivery.session_id][number], work)
+
+        in_body = {"identity": lambda delivery: f"n{json.loads(delivery.body)['number']}"}
+        return IdempotentConsumer(
+            name=CONSUMER,
+            parse=self._parse,
+            partition=lambda delivery: delivery.session_id,
+            handler=handle,
+            store=store,
+            placement=InboxMarker(RetentionWindow(30 * _DAY)),
+            line=None if is_old else Line(1_000),
+            effects=(_CALL,) if self._world.scenario.effects else (),
+            clock=LoopClock(),
+            hook=silent,
+            random=self._world.random.random,
+            **(in_body if self._world.scenario.ids == "in the body" else {}),
+        )
+
+    def _parse(self, delivery):
+        body = json.loads(delivery.body)
+        if "unwanted" in body and self.is_deployed:
+            raise Unwanted("Ignored.")
+        if len(body) > 1:
+            raise Malformed("Unknown field.")
+        return body["number"]
+
+    async def _handle(self, step, work):
+        async def call(key):
+            if key not in step.calls:
+                self._world.checking(check_turn, self._world.steps[step.session], step)
+            step.calls.add(key)
+
+        if step.fault == "refused":
+            raise Refused("No tariff.")
+        if self._world.scenario.effects:
+            await work.effect("call", call)
+        work.upsert({"id": "last", "applied": step.number})
+
+    async def work(self, session):
+        scenario = self._world.scenario
+        # An instance whose replica is behind can make a call before it learns of the block. The manual says so.
+        count = 1 if scenario.effects and scenario.store == "lagging" else 2
+        stores = [Connection(self._world, scenario.crashes / 3) for _ in range(count)]
+        instances = [(self.consumer(store), self.consumer(store, is_old=True)) for store in stores]
+        queue = self._world.broker.sessions[session]
+        while True:
+            if not queue:
+                self._world.broker.arrival[session].clear()
+                await self._world.broker.arrival[session].wait()
+            message = queue[0]
+            new, old = self._world.random.choice(instances)
+            try:
+                crashes = self._world.random.random() < self._world.scenario.crashes
+                async with asyncio.timeout(self._world.random.uniform(0, 0.1) if crashes else None):
+                    settlement = settlement_of(await self._deliver(message, old if self.is_old else new))
+                    await self._world.travel(0.02)
+            except (TransientFailure, CommitConflict, TimeoutError) as error:
+                settlement = error
+            if settlement is None or isinstance(settlement, DeadLetter):
+                self._settle(queue.popleft(), settlement)
+                continue
+            if "full" in str(settlement):
+                self.jammed.add(session)
+            message.delivery = replace(message.delivery, attempt=message.delivery.attempt + 1)
+            await asyncio.sleep(1)
+            self.jammed.discard(session)
+
+    async def _deliver(self, message, consumer):
+        deliveries = deliveries_in(message.delivery, None)
+        if consumer.line:
+            return await consumer.consume_all(deliveries, patience=5)
+        outcomes = []
+        for delivery in deliveries:
+            outcomes.append(await consumer.consume(delivery, patience=5))
+            key = key_of(consumer, delivery)
+            limit = self._world.scenario.limits.old_list
+            await old_release.record(consumer.store, key.digest if key else "", delivery, outcomes[-1], limit)
+            if isinstance(outcomes[-1], Busy):
+                break
+        return outcomes
+
+    def _settle(self, message, dead_letter):
+        if dead_letter:
+            message.reason, message.description = dead_letter.reason, dead_letter.description
+            self._world.broker.dead[message.sequence_number] = message
+            self._world.reached.add(dead_letter.reason)
+        numbers = [each.number for each in self._world.producers.steps_in(message)]
+        self._world.note(
+            message.delivery.session_id, numbers, f"#{message.sequence_number}", message.reason or "completed"
+        )

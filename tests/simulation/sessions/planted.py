@@ -1,0 +1,150 @@
+"""A bug for each rule of the backlog and of the repair, with an incident in which the model must find it."""
+
+from dataclasses import replace
+
+from shared.idempotency.ordering import backlog, session_gaps, sessions
+from shared.idempotency.ordering.backlog import Backlog
+from shared.operations.failed_messages.dead_letters import Feed
+from shared.operations.failed_messages.resubmission import Discard
+from shared.operations.stuck_work import awaited_letters, session_letters, session_repair
+from shared.operations.stuck_work import sessions as session_commands
+from shared.operations.stuck_work.session_letters import SessionLetters
+
+from .scenario import Scenario
+
+
+def without_a_fence(backlog):
+    return [*backlog._front, *backlog._back]
+
+
+async def never_sweep(*_): ...
+
+
+def vacate_the_next_slot_too(backlog, left, vacate=Backlog._vacate):
+    vacate(backlog, left)
+    if left:
+        backlog.vacated = range(left.start - 1, left.start + 1)
+
+
+async def remove_as_if_first(backlog, entry, remove=Backlog.remove):
+    await remove(backlog, {**entry, "slot": backlog._slots.start} if "slot" in entry else entry)
+
+
+async def never_make_room(backlog):
+    return False
+
+
+async def let_a_renamed_message_pass(backlog, first, key, delivery, is_turn_of=sessions._is_turn_of):
+    return await is_turn_of(backlog, first, key, replace(delivery, properties={}))
+
+
+async def release_whatever_is_found(_, backlog, key, delivery, *, copy):
+    entry = await backlog.find(key, delivery)
+    if entry:
+        await backlog.remove(entry)
+
+
+async def remove_before_sending(feed, messages, peek=Feed.peek):
+    opened = await peek(feed, messages)
+    for name in opened:
+        del feed._queue._dead[int(name.partition(":")[2])]
+    return opened
+
+
+def never_notice_a_rejection(letters, session, entries, due=SessionLetters._due):
+    letters.sent = {name: each for name, each in letters.sent.items() if each.reason == "Blocked"}
+    found, obstacle = due(letters, session, entries)
+    return found, obstacle if obstacle and not obstacle.letter else None
+
+
+async def only_read_the_end(feed, *, from_start=False, arrivals=Feed.arrivals):
+    return await arrivals(feed)
+
+
+async def give_up_all(store, partition, consumer, label):
+    await session_gaps.unblock(store, partition, consumer)
+
+
+async def nothing_is_processed(discard, batch):
+    return set()
+
+
+async def remove_without_a_note(letters, gaps, remove=SessionLetters._remove_sent):
+    await remove(letters, type(gaps)())
+
+
+def in_any_session(letters, consumer, partition, awaited, copies=awaited_letters.AwaitedLetters.copies):
+    return copies(letters, consumer, "s0", awaited)
+
+
+PLANTED = {
+    "no fence": (Scenario(rate=1), [(Backlog, "awaited", property(without_a_fence))], "out of order"),
+    "slots stay": (Scenario(), [(session_gaps, "sweep", never_sweep)], "slots and pointers are left"),
+    "a live slot is swept": (Scenario(), [(Backlog, "_vacate", vacate_the_next_slot_too)], "overlooked"),
+    "a finished slot is not marked": (
+        Scenario(backlog=14, others=("unwanted",) * 3),
+        [(Backlog, "remove", remove_as_if_first)],
+        "out of order",
+    ),
+    "a missing slot is passed over": (
+        Scenario(backlog=14, lost_slot=True),
+        [(backlog, "_UNKNOWN", {**backlog._UNKNOWN, "isDone": True})],
+        "out of order",
+    ),
+    "an old list grows": (
+        Scenario(backlog=24, old_release="first"),
+        [(Backlog, "make_room", never_make_room)],
+        "too long for 0.5.0",
+    ),
+    "a renamed message loses its place": (
+        Scenario(first="reused id"),
+        [(sessions, "_is_turn_of", let_a_renamed_message_pass), (backlog, "position", lambda *_: None)],
+        "stalled without a cause",
+    ),
+    "any duplicate releases an entry": (
+        Scenario(first="reused id", copies=0.5),
+        [(session_gaps, "remove_done", release_whatever_is_found)],
+        "out of order",
+    ),
+    "the original is sent in place of its copy": (
+        Scenario(others=("refused",)),
+        [(session_letters, "one_to_send", lambda copies: copies[0])],
+        "stalled without a cause",
+    ),
+    "dead letters are removed first": (
+        Scenario(kills=8),
+        [(Feed, "peek", remove_before_sending)],
+        "do not repair",
+    ),
+    "a rejection is not noticed": (
+        Scenario(others=("refused",)),
+        [(SessionLetters, "_due", never_notice_a_rejection)],
+        "stalled without a cause",
+    ),
+    "the repair waits forever": (
+        Scenario(discard="before"),
+        [(session_repair, "_MAX_STALL", float("inf"))],
+        "never ends",
+    ),
+    "only the end of the queue is read": (
+        Scenario(sessions=4, backlog=14, rate=1),
+        [(Feed, "arrivals", only_read_the_end)],
+        "overlooked",
+    ),
+    "giving up unblocks": (
+        Scenario(discard="before", rate=1),
+        [(session_commands, "give_up_first", give_up_all)],
+        "out of order",
+    ),
+    "a discard is silent": (
+        Scenario(backlog=14, discard="during"),
+        [(Discard, "_processed", nothing_is_processed), (SessionLetters, "_remove_sent", remove_without_a_note)],
+        "without a word",
+    ),
+    "an id is looked up in another session": (
+        Scenario(sessions=2, ids="shared by sessions"),
+        [(awaited_letters.AwaitedLetters, "copies", in_any_session)],
+        "stalled without a cause",
+    ),
+}
+"""For each bug: the incident, what is replaced, and the violation that must be reported."""

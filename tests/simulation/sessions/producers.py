@@ -1,0 +1,59 @@
+"""The producer of each session, which also sends faulty messages, copies and batches."""
+
+import asyncio
+import json
+
+from shared.transports.cloud_events import deliveries_in
+from shared.transports.resubmission import as_first_sent
+
+from .oracle import Step
+
+_MOST_LIVE = 60
+"""The most messages that a producer sends during the repair."""
+
+
+class Producers:
+    def __init__(self, world):
+        self._world = world
+        self.is_paused = False
+
+    def produce(self, session, fault=None):
+        steps = self._world.steps[session]
+        is_batch = self._world.scenario.batches and bool(steps) and not fault and self._world.random.random() < 0.2
+        size = self._world.random.randint(2, 2 * self._world.scenario.limits.inline) if is_batch else 1
+        new = [Step(session, len(steps) + offset, fault, is_alone=not is_batch) for offset in range(size)]
+        steps += new
+        if is_batch:
+            new[-1].fault = self._world.random.choice((None, "refused"))
+            common = {"specversion": "1.0", "type": "step", "source": "/producer"}
+            events = [common | {"id": f"e{each.number}", "data": {"number": each.number}} for each in new]
+            sent_as = self.id_of(new[0]), json.dumps(events).encode(), {}, "application/cloudevents-batch+json"
+        else:
+            extra = {fault: True} if fault in ("malformed", "unwanted") else {}
+            ids = {"no id": None, "reused id": self.id_of(steps[0])}
+            sent_as = ids.get(fault, self.id_of(new[0])), json.dumps({"number": new[0].number} | extra).encode()
+        for step in new:
+            step.sent_as = sent_as
+        self._world.broker.send(session, *sent_as)
+        if self._world.random.random() < self._world.scenario.copies:
+            self.send_again(self._world.random.choice(steps))
+
+    def send_again(self, step):
+        """Copies of a message without an id of its own cannot be recognised, so the producer sends none."""
+        if step.fault not in ("no id", "reused id") and not (step.is_discarded or step.is_given_up):
+            step.is_alone = False
+            self._world.broker.send(step.session, *step.sent_as)
+
+    def id_of(self, step):
+        prefix = "" if self._world.scenario.ids == "shared by sessions" else step.session
+        return None if self._world.scenario.ids == "in the body" else f"{prefix}m{step.number}"
+
+    def steps_in(self, message):
+        deliveries = deliveries_in(as_first_sent(message.delivery), None)
+        return [self._world.steps[message.delivery.session_id][json.loads(each.body)["number"]] for each in deliveries]
+
+    async def produce_live(self):
+        for _ in range(_MOST_LIVE):
+            await asyncio.sleep(1 / self._world.scenario.rate)
+            for session in () if self.is_paused else self._world.steps:
+                self.produce(session)

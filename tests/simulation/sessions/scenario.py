@@ -1,0 +1,76 @@
+"""What happens in one incident. The first choice for each field is the simplest, so that a failure shrinks."""
+
+from dataclasses import dataclass
+
+from ..serial.programs import among
+
+FAULTS = ("refused", "malformed", "reused id", "no id", "unwanted")
+
+
+@dataclass(frozen=True)
+class Limits:
+    """Most incidents scale the limits down, so that a few messages cross each of them."""
+
+    inline: int = 3
+    per_commit: int = 4
+    ahead: int = 6
+    old_list: int = 16
+    """The most entries that 0.5.0 stores."""
+
+
+REAL_LIMITS = Limits(20, 33, 100, 1000)
+
+
+@dataclass(frozen=True)
+class Scenario:
+    limits: Limits = Limits()
+    store: str = "strong"
+    sessions: int = 1
+    backlog: int = 8
+    first: str = "refused"
+    """What is wrong with the message that blocks each session."""
+    others: tuple[str, ...] = ()
+    copies: float = 0
+    ids: str = "unique"
+    batches: bool = False
+    effects: bool = False
+    crashes: float = 0
+    """The chance that a worker dies during a delivery, or that a request to the database fails."""
+    kills: int = 0
+    operators: int = 1
+    discard: str = "none"
+    rate: float = 0
+    """The messages per second that each session's producer sends during the repair."""
+    old_release: str = "never"
+    lost_slot: bool = False
+    detects_duplicates: bool = False
+
+
+def draw(choices):
+    def one(*options):
+        return among(choices, options)
+
+    is_real = one(*[False] * 19, True)
+    ids = one("unique", "unique", "shared by sessions", "in the body")
+    faults = ("refused", "malformed", "unwanted") if ids == "in the body" else FAULTS
+    store = one("strong", "lagging", "table")
+    return Scenario(
+        limits=REAL_LIMITS if is_real else Limits(),
+        store=store,
+        sessions=1 if is_real else one(1, 1, 2, 4),
+        backlog=130 if is_real else one(2, 8, 14, 24),
+        first=one(*faults),
+        others=tuple(one(*faults) for _ in range(one(0, 1, 3))),
+        copies=one(0, 0, 0.25),
+        ids=ids,
+        batches=one(False, False, False, True),
+        effects=store != "table" and one(False, False, True),
+        crashes=one(0, 0, 0.1),
+        kills=one(0, 0, 4),
+        operators=one(1, 1, 2),
+        discard=one("none", "none", "before", "before, and sent again", "during"),
+        rate=one(0, 0, 0, 0, 1, 1, 1, 8),
+        old_release=one("never", "never", "first", "after the block", "during the repair"),
+        lost_slot=one(*[False] * 9, True),
+        detects_duplicates=ids != "shared by sessions" and one(False, True),
+    )

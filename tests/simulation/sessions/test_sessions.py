@@ -1,0 +1,48 @@
+"""The quick set of seeds for the repair of sessions, and the bugs that the model must find."""
+
+from dataclasses import replace
+
+import pytest
+
+from .__main__ import SEARCH
+from .planted import PLANTED
+
+REACHED = {
+    "slots",
+    "opened",
+    "stopped",
+    "killed",
+    "gave up",
+    "Refused",
+    "Malformed",
+    "NoStableKey",
+    "FingerprintMismatch",
+}
+
+
+@pytest.mark.parametrize("seeds", [range(2, 4), range(4, 30)], ids=["first", "all"])
+def test_the_printed_commands_repair_every_incident_in_order(seeds):
+    reached = set()
+    for seed in seeds:
+        covered, failure = SEARCH.summarize(seed)
+        assert failure is None, SEARCH.explain(seed)
+        reached |= covered
+    assert reached >= (REACHED if len(seeds) > 3 else {"slots", "opened"})
+
+
+@pytest.mark.parametrize("bug", PLANTED)
+def test_a_planted_bug_is_found(monkeypatch, bug):
+    scenario, replacements, violation = PLANTED[bug]
+    search = replace(SEARCH, draw=lambda _: scenario)
+    with monkeypatch.context() as planted:
+        for replacement in replacements:
+            planted.setattr(*replacement)
+        seed = next((seed for seed in range(20) if violation in (search.summarize(seed)[1] or "")), None)
+    assert seed is not None
+    assert search.summarize(seed)[1] is None
+
+
+def test_a_seed_gives_the_same_history_every_time():
+    first, _ = SEARCH.run_seed(2)
+    second, _ = SEARCH.run_seed(2)
+    assert repr(first.log) == repr(second.log)

@@ -1,0 +1,287 @@
+"""Runs one incident, and shows the operators what they could find out about it."""
+
+import asyncio
+import random
+from contextlib import ExitStack, suppress
+from contextvars import ContextVar
+from unittest.mock import patch
+
+from shared.idempotency import (
+    Delete,
+)
+from shared.idempotency.documents.ids import BACKLOG_PREFIX
+from shared.idempotency.ordering import backlog
+from shared.operations.failed_messages import once_queues, resubmission
+from shared.operations.failed_messages.dead_letters import DeadLetters
+from shared.operations.failed_messages.model import Selection
+from shared.operations.failed_messages.remedies import commands
+from shared.operations.status import report
+from shared.operations.stuck_work import session_repair, sessions
+from tests.support.effect_bench import LoopClock
+
+from ..generated.oracle import Violation
+from .app import App
+from .broker import CONSUMER, Broker, Receiver, Sender
+from .database import Database
+from .operator import Killed, Operator
+from .oracle import check_end, check_turn, require
+from .producers import Producers
+
+_REQUESTS_LEFT = ContextVar("requests left", default=None)
+
+
+class World:
+    def __init__(self, scenario, choices):
+        self.scenario, self.random = scenario, random.Random(choices.pick(2**16))  # noqa: S311
+        self.log, self.reached, self.told = [], set(), []
+        self.steps = {f"s{number}": [] for number in range(scenario.sessions)}
+        self.database = Database(scenario.store, self._observe)
+        self.broker = Broker(scenario.detects_duplicates)
+        self.app, self.producers = App(self), Producers(self)
+        self._violations, self._tasks, self._discarded_unaware = [], [], {}
+
+    async def run(self):
+        """Raises `Violation`."""
+        with self._patches():
+            self._tasks = [asyncio.create_task(self.app.work(session)) for session in self.steps]
+            try:
+                await self._block()
+                await self._repair()
+            finally:
+                for task in self._tasks:
+                    task.cancel()
+                ended = await asyncio.gather(*self._tasks, return_exceptions=True)
+                for violation in (*self._violations, *(each for each in ended if isinstance(each, Exception))):
+                    raise violation
+        self._check_end()
+
+    def note(self, *words):
+        self.log.append((LoopClock().monotonic(), *words))
+
+    async def travel(self, seconds):
+        """Half of a round trip. A command can be killed before or after any request."""
+        left = _REQUESTS_LEFT.get()
+        if left is not None:
+            left[0] -= 1
+            if left[0] < 0:
+                raise Killed
+        await asyncio.sleep(seconds * self.random.uniform(0.25, 0.75))
+
+    # What the operators know, and what they can change besides running commands.
+
+    def step_in(self, name):
+        """Return the first step in a dead letter that is not applied, or else its last. None if the letter is gone."""
+        message = self.broker.dead.get(int(name.partition(":")[2]))
+        if message is None:
+            return None
+        steps = self.producers.steps_in(message)
+        return next((each for each in steps if not each.is_applied), steps[-1])
+
+    def remove_first_refusals(self, names):
+        for session in names:
+            first = next((each for each in self.steps[session] if each.is_due), None)
+            if first and first.fault == "refused":
+                first.fault = None
+
+    def pause_producers(self):
+        self.producers.is_paused = True
+        self.reached.add("paused")
+
+    def give_up(self, session, label):
+        """Decide whether to give up the first message. Otherwise it is waited for, or sent again."""
+        if self.broker.sessions[session]:
+            return False
+        steps = self.steps[session]
+        if any(each.given_up_as == label for each in steps):
+            return True  # The command was killed, or a colleague is running it.
+        if any(each.is_applied and self.producers.id_of(each) == label for each in steps):
+            return True  # It was a copy, which has been discarded.
+        first = next((each for each in steps if each.is_due), None)
+        if first is None or not (label == "(unknown)" or first.is_discarded):
+            return False
+        if self.scenario.discard == "before, and sent again" and label != "(unknown)":
+            first.is_discarded = False
+            self.broker.send(session, *first.sent_as)
+            return False
+        first.given_up_as = label
+        self.reached.add("gave up")
+        return True
+
+    # The checks during the run.
+
+    def _observe(self, session, operations):
+        for body in (getattr(each, "body", {}) for each in operations):
+            if "applied" in body:
+                step = self.steps[session][body["applied"]]
+                self.checking(check_turn, self.steps[session], step)
+                step.is_applied = True
+            elif body.get("id") == backlog.line_id(CONSUMER) and "awaited" in body:
+                fits = len(body["awaited"]) <= self.scenario.limits.old_list
+                self.checking(require, fits, "the list is too long for 0.5.0")
+            elif body.get("id", "").startswith(BACKLOG_PREFIX):
+                self.reached.add("slots")
+
+    def checking(self, check, *arguments):
+        """The library would take an exception here for a failure of the handler or of the database."""
+        try:
+            check(*arguments)
+        except Violation as violation:
+            self._violations.append(violation)
+
+    # The incident.
+
+    async def _block(self):
+        scenario = self.scenario
+        for session in self.steps:
+            self.producers.produce(session)
+        await self._quiet()
+        faults = [scenario.first, *self._shuffled(scenario.others, scenario.backlog)]
+        for fault in self._one_reused_id(faults):
+            for session in self.steps:
+                self.producers.produce(session, fault)
+        await self._quiet()
+        self.app.is_old = False
+        await self._quiet()
+        if scenario.old_release == "after the block":
+            await self._roll_back()
+        if scenario.lost_slot:
+            await self._lose_a_slot()
+        if scenario.discard.startswith("before"):
+            await self._discard()
+
+    def _shuffled(self, faults, length):
+        return self.random.sample([*faults, *[None] * length], length + len(faults))
+
+    def _one_reused_id(self, faults):
+        """Two waiting messages with the same id count as copies of each other."""
+        return [None if each == "reused id" and each in faults[:at] else each for at, each in enumerate(faults)]
+
+    async def _roll_back(self):
+        self.app.is_old = True
+        if self.random.random() < 0.5:
+            self.remove_first_refusals(self.steps)
+            await Operator(self).resubmit(Selection())
+        for _ in range(self.random.choice((2, 20))):
+            for session in self.steps:
+                self.producers.produce(session)
+        await self._quiet()
+        self.app.is_old = False
+        await self._quiet()
+
+    async def _lose_a_slot(self):
+        """Somebody deletes the slot of a message that has one dead letter."""
+        alone = {each.sent_as[0] for each in self.steps["s0"] if each.is_alone and not each.fault}
+        documents = self.database.documents("s0")
+        awaited = documents[backlog.line_id(CONSUMER)].body["awaited"]
+        if not awaited or "slots" not in awaited[-1] or self.scenario.old_release != "never":
+            return
+        slots = [documents[backlog.part_id(CONSUMER, number)] for number in range(*awaited[-1]["slots"])]
+        slots = [each for each in slots if each.body["awaited"]["messageId"] in alone - {None}]
+        if slots and not self.scenario.copies and self.scenario.discard == "none":
+            slot = self.random.choice(slots)
+            await self.database.commit("s0", [Delete(slot.id, slot.etag)])
+            self.reached.add("lost slot")
+
+    async def _discard(self, after=0):
+        await asyncio.sleep(after)
+        names = [f"{CONSUMER}:{number}" for number in sorted(self.broker.dead)]
+        names = [name for name in names if self.step_in(name).is_alone and not self.step_in(name).fault]
+        for name in self.random.sample(names, min(2, len(names))):
+            step = self.step_in(name)
+            if step is None or not step.is_alone:
+                continue
+            step.is_discarded = True
+            for result in await Operator(self).discard(name):
+                self.note("discards", result)
+                if result.outcome.removes and "already been processed" not in result.detail:
+                    self._discarded_unaware[name] = step
+
+    async def _repair(self):
+        scenario = self.scenario
+        self.app.is_deployed = True
+        for steps in self.steps.values():
+            for step in [each for each in steps if each.fault == "unwanted" and self.random.random() < 0.5]:
+                self.producers.send_again(step)
+        others = [self.producers.produce_live()] if scenario.rate else []
+        if scenario.discard == "during":
+            others.append(self._discard(after=self.random.uniform(0, 3)))
+        if scenario.old_release == "during the repair":
+            others.append(self._run_old_release(after=self.random.uniform(0, 3)))
+        self._tasks += map(asyncio.create_task, others)
+        await asyncio.gather(*(self._operate(scenario.kills) for _ in range(scenario.operators)))
+        self.producers.is_paused = True
+        for task in self._tasks[len(self.steps) :]:
+            await task
+        await self._quiet()
+        await self._operate(kills=0)
+
+    async def _run_old_release(self, after):
+        await asyncio.sleep(after)
+        self.app.is_old = True
+        await asyncio.sleep(5)
+        self.app.is_old = False
+
+    async def _operate(self, kills):
+        operator = Operator(self)
+        for _ in range(40 + 10 * sum(1 + len(self.scenario.others) for _ in self.steps)):
+            if self._violations:
+                return
+            _REQUESTS_LEFT.set([int(2 ** self.random.uniform(2, 9))] if kills else None)
+            try:
+                is_listed = await operator.take_next_step()
+            except Killed:
+                kills, is_listed = kills - 1, True
+                self.reached.add("killed")
+                self.note("killed")
+            _REQUESTS_LEFT.set(None)
+            is_busy = any(self.broker.sessions.values())
+            if not (is_listed or is_busy or self.broker.dead or self._is_blocked()):
+                return
+            await asyncio.sleep(self.random.uniform(0, 10))
+        raise Violation("the printed commands do not repair it")
+
+    def _is_blocked(self):
+        documents = (self.database.documents(session).get(backlog.line_id(CONSUMER)) for session in self.steps)
+        return any(each and each.body["awaited"] for each in documents)
+
+    async def _quiet(self):
+        with suppress(TimeoutError):
+            async with asyncio.timeout(3_600):
+                while any(self._is_working(session) for session in self.steps):  # noqa: ASYNC110
+                    await asyncio.sleep(0.2)
+                return
+        raise Violation("a session is jammed")
+
+    def _is_working(self, session):
+        return self.broker.sessions[session] and not (self.app.is_old and session in self.app.jammed)
+
+    def _check_end(self):
+        scenario = self.scenario
+        for steps in self.steps.values():
+            check_end(steps, has_effects=scenario.effects)
+        for name, step in self._discarded_unaware.items():
+            was_told = any(name in note or "..." in note for note in self.told)
+            is_certain = not (scenario.kills or scenario.discard == "before, and sent again")
+            require(was_told or not (step.is_applied and is_certain), f"discarded and applied without a word: {step}")
+        is_calm = not (scenario.crashes or scenario.kills or scenario.lost_slot or scenario.old_release != "never")
+        if is_calm and not {"no id", "reused id", "malformed"} & {scenario.first, *scenario.others}:
+            left = [id for each in self.steps for id in self.database.documents(each) if id.startswith(BACKLOG_PREFIX)]
+            require(not left, f"{len(left)} slots and pointers are left")
+
+    def _patches(self):
+        limits, patches = self.scenario.limits, ExitStack()
+        for owner, name, value in (
+            (backlog, "_INLINE", limits.inline),
+            (backlog, "_PER_COMMIT", limits.per_commit),
+            (backlog.secrets, "randbelow", self.random.randrange),
+            (session_repair, "_AHEAD", limits.ahead),
+            (session_repair, "redelivery_to", lambda *_: Sender(self)),
+            (resubmission, "redelivery_to", lambda *_: Sender(self)),
+            (DeadLetters, "_queue", lambda source, _: Receiver(self, source._services)),
+            (once_queues, "by_name", lambda _: {}),
+            (commands, "retention_of", lambda _: None),  # It compares with the real time.
+            (report, "SOURCES", {"dead-letters": DeadLetters}),
+            (report, "PENDING", {"sessions": sessions.find}),
+        ):
+            patches.enter_context(patch.object(owner, name, value))
+        return patches
