@@ -2,7 +2,7 @@
 # `azd up` provisions infra/ and deploys the app.
 name: idempotent-consumers
 metadata:
-  template: idempotent-consumers@0.5.0
+  template: idempotent-consumers@0.6.0
 requiredVersions:
   azd: ">= 1.23.5" # older versions ignore remoteBuild and always build in Azure
 # Without `interactive`, azd erases a hook's output when the hook succeeds, and with it every warning.
