@@ -13,28 +13,32 @@ type Name = tuple[str, str]
 
 REPLACES = "replacesMessageId"
 """The application property that holds the old id of a message resubmitted under a new id, or "" if it had none."""
+REPLACES_UNNAMED = "idempotency.replacesUnnamed"
+"""The application property that holds the body hash and the key of a resubmitted message that had no id."""
 
 
 def entry_for(key: str, delivery: Delivery) -> dict[str, Any]:
     """Describe a message. `key` is its key digest, or "" if it has no key."""
     entry = {"messageId": delivery.message_id, "key": key}
     if not delivery.message_id:
-        entry["bodyHash"] = _body_hash(delivery)
+        entry["bodyHash"] = hashlib.sha256(delivery.body).hexdigest()[:16]
     return entry
 
 
+def naming(key: str, original: Delivery) -> dict[str, str]:
+    """Return the property by which a copy names an original that has no id. `key` is the original's key digest."""
+    return {REPLACES_UNNAMED: f"{entry_for(key, original)['bodyHash']}-{key}"}
+
+
 def before_renaming(delivery: Delivery) -> Entry | None:
-    """Describe the message as it was before an operator gave it a new id. Return None if nobody has."""
+    """Describe the message as it was before a resubmission gave it another id. Return None if none has."""
     old_id = delivery.properties.get(REPLACES)
-    if old_id is None or old_id == (delivery.message_id or ""):
-        return None
-    if old_id:
+    if old_id and old_id != delivery.message_id:
         return {"messageId": str(old_id), "key": ""}
-    return {"messageId": None, "key": "", "bodyHash": _body_hash(delivery)}
-
-
-def _body_hash(delivery: Delivery) -> str:
-    return hashlib.sha256(delivery.body).hexdigest()[:16]
+    if REPLACES_UNNAMED in delivery.properties:
+        body_hash, _, key = str(delivery.properties[REPLACES_UNNAMED]).partition("-")
+        return {"messageId": None, "key": key, "bodyHash": body_hash}
+    return None
 
 
 def names_of(entry: Entry) -> list[Name]:
@@ -57,11 +61,13 @@ def is_same(entry: Entry, message: Entry) -> bool:
 
 def position(missing: Sequence[Entry], key: str, delivery: Delivery) -> int | None:
     """Return the index of a message among the missing ones, or else of the one that it replaces, or None."""
-    message = entry_for(key, delivery)
-    for index, entry in enumerate(missing):
-        if is_same(entry, message):
-            return index
+    for message in filter(None, (entry_for(key, delivery), before_renaming(delivery))):
+        for index, entry in enumerate(missing):
+            if is_same(entry, message):
+                return index
     old_id = delivery.properties.get(REPLACES)
+    if not old_id and REPLACES_UNNAMED in delivery.properties:
+        return None  # Only the commands of earlier releases mean any message without an id.
     for index, entry in enumerate(missing):
         if (entry["messageId"] or "") == old_id:
             return index

@@ -331,6 +331,7 @@ _RESERVED = frozenset(
         "idempotency.originalSource",
         "idempotency.systemProperties",
         "idempotency.positionEnqueuedAt",
+        "idempotency.replacesUnnamed",
         "idempotency.publishedIn",
     }
 )

@@ -31,6 +31,8 @@ def pattern_of(cause: str, ids: Iterable[str | None] = ()) -> str:
 
 def cause_key(message: FailedMessage) -> tuple[str, str]:
     """The description of a `Failed` message names the exception and its line, and then retry counts after a `;`."""
+    if message.reason == Reason.BLOCKED:  # Its description names whichever message was first at that time.
+        return message.reason, ""
     if message.reason == Reason.FAILED:
         return message.reason, message.description.partition(";")[0][:_LENGTH]
     return message.reason, pattern_of(cause_of(message.description), (message.message_id, *message.aliases))

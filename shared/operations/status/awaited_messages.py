@@ -2,7 +2,6 @@
 
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
-from itertools import chain
 
 from ...idempotency.ordering.backlog import AWAITED
 from ..environment.services import Services
@@ -43,12 +42,12 @@ class AwaitedMessages:
             return item
         return replace(item, since=min([item.since, *(each.since for each in self._letters_of(item))]))
 
-    def held_back_by(self, command: str, items: Sequence[Pending]) -> set[FailedMessage]:
-        """Return the failed messages that cannot be resubmitted by themselves while `items` are unresolved."""
+    def held_back_by(self, command: str, items: Sequence[Pending]) -> set[str]:
+        """Name the failed messages that cannot be resubmitted by themselves while `items` are unresolved."""
         if command == "sessions":
-            return set(chain(*map(self._letters_of, items)))
+            return {letter.name for item in items for letter in self._letters_of(item)}
         if command == "effects":
-            return {message for item in items for message in self._by_id.get((item.owner, item.message_id), ())}
+            return {each.name for item in items for each in self._by_id.get((item.owner, item.message_id), ())}
         return set()
 
     def filters_for(self, items: Sequence[Pending]) -> Sequence[str]:
@@ -73,6 +72,8 @@ class AwaitedMessages:
             steps |= await next_steps(services, source, own)
 
         def step_for(item: Pending, message: FailedMessage | None) -> Step:
+            if item.state == sessions.BLOCKED and not sessions.blocks(services, item.owner):
+                return item.next_step
             if message and item.state == sessions.BLOCKED:
                 return session_steps.with_letter(item.name, item.stored.body[AWAITED][0], message, steps[message.name])
             if message:

@@ -7,20 +7,21 @@ from itertools import batched
 
 from ...app import Service
 from ...idempotency import Reason
+from ...idempotency.ordering.backlog import AWAITED
 from ...idempotency.ordering.missing import Entry
 from ...idempotency.storage.store import MAX_DOCUMENTS_PER_READ
 from ..audit.trail import Audit, Subject
 from ..environment.services import Services
-from ..errors import Gaps, gather
+from ..errors import Gaps, InvalidRequest, gather
 from ..failed_messages.dead_letters import DeadLetters, Feed
 from ..failed_messages.identification import deliveries_of, terms_of
 from ..failed_messages.lock_errors import NotOpened
 from ..failed_messages.model import FailedMessage, OpenMessage
 from ..failed_messages.prediction import Advice, Prediction, predict
-from ..failed_messages.redelivery import Copy, Redelivery
-from ..failed_messages.resubmission import RESUBMITTED, Resubmission
+from ..failed_messages.redelivery import Redelivery
+from ..failed_messages.resubmission import RESUBMITTED, Discard, Resubmission, Result
 from .awaited_letters import AwaitedLetters, one_to_send
-from .pending import Pending
+from .pending import WHY, Pending
 
 _NAMES_SHOWN = 10
 
@@ -78,7 +79,7 @@ class SessionLetters:
                 self._index.remove(letter)
                 obstacle = Obstacle(index, entries[index], None)
                 break
-            copy = Copy(opened[letter.name], opened[letter.name].delivery)
+            copy = self._resubmission.copy(self._declared, opened[letter.name])
             prediction = await self._resubmission.checked(self._redelivery, copy, predictions[letter.name])
             if prediction.advice is Advice.SKIP:
                 obstacle = Obstacle(index, entries[index], letter, prediction.why)
@@ -126,6 +127,23 @@ class SessionLetters:
         predicted = await predict(self._declared.consumer, [deliveries[name] for name in doubtful])
         return predictions | dict(zip(doubtful, predicted, strict=True))
 
+    async def discard_first(self, session: Pending, gaps: Gaps) -> None:
+        """Discard the dead letters of the first message. Raises `InvalidRequest` if they hold other events too."""
+        letters = self.copies(session, session.stored.body[AWAITED][0])
+        for message in (await self._feed.peek(letters)).values():
+            if len(deliveries_of(self._declared, message.delivery)) > 1:
+                name = message.failed.name
+                problem = f"The message is one event of the batch {name}. Resubmit that batch without the event."
+                raise InvalidRequest(problem, ("dead-letters", "resubmit", name, "--body", "FILE", *WHY))
+
+        def report(result: Result) -> None:
+            detail = "The audit trail keeps a copy." if result.outcome.removes else result.detail
+            gaps.note(f"{result.name}: {result.outcome.label(dry_run=not self._audit)}. {detail}")
+
+        await Discard(services=self._services, source=self.source, audit=self._audit).run(letters, report)
+        for letter in letters:
+            self._index.remove(letter)
+
     async def clear_up(self, opened: Collection[str], gaps: Gaps) -> None:
         """Remove the dead letters that were sent, and those of the `opened` partitions whose messages are processed.
 
@@ -149,6 +167,13 @@ class SessionLetters:
                 each.failed for each, seen in zip(messages, predictions, strict=True) if seen.advice is Advice.DONE
             ]
         await self._resubmission.run(processed, lambda _: None)
+        unprocessed = {each.name for each in others} - {each.name for each in processed}
+        left = await self._feed.peek([each for each in others if each.name in unprocessed])
+        if left:
+            gaps.note(
+                f"No session waited for these dead letters, so they were not resubmitted: {_listed(left)}. "
+                "One may have reused the id of another message. `status` names the next step."
+            )
 
     async def _remove_sent(self, gaps: Gaps) -> None:
         left = dict(self.sent)
@@ -162,11 +187,14 @@ class SessionLetters:
             gaps.note(f"{error} They were resubmitted, so `dead-letters resubmit` only has to remove them.")
             left = {name: letter for name, letter in left.items() if name not in error.reasons}
         if left:
-            names = ", ".join(list(left)[:_NAMES_SHOWN]) + (", ..." if len(left) > _NAMES_SHOWN else "")
             gaps.note(
-                f"Another command has removed or locked {len(left):,} of the dead letters: {names}. "
+                f"Another command has removed or locked {len(left):,} of the dead letters: {_listed(left)}. "
                 "They had already been resubmitted, so discarding them has not kept them from being processed."
             )
+
+
+def _listed(names: Collection[str]) -> str:
+    return ", ".join(list(names)[:_NAMES_SHOWN]) + (", ..." if len(names) > _NAMES_SHOWN else "")
 
 
 def is_in(letter: FailedMessage, partition: str) -> bool:

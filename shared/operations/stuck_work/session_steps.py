@@ -23,6 +23,11 @@ def giving_up(session: str, first: Entry) -> Step:
     return Step(f"To continue without the first message, give it up. {IRREVERSIBLE}", arguments, unblocking)
 
 
+def going_on(session: str) -> Step:
+    advice = "The consumer no longer blocks its sessions. Unblock this one, and then resubmit its messages."
+    return Step(advice, ("sessions", "unblock", session, *WHY))
+
+
 def correcting(session: str, first: Entry, letter: FailedMessage) -> Step:
     """Return the step for a dead letter that would now fail for another cause than the one that it records."""
     arguments = ("dead-letters", "resubmit", letter.name, "--body", "FILE", *WHY)
@@ -32,7 +37,10 @@ def correcting(session: str, first: Entry, letter: FailedMessage) -> Step:
 
 def without_letter(session: str, partition: str, first: Entry) -> Step:
     """Return the step for a session whose first message has no dead letter."""
-    advice = "If it was just resubmitted, wait. Otherwise have it sent again with the same id."
+    advice = (
+        "If it was just resubmitted, wait. Otherwise have it sent again with the same id, once any duplicate detection "
+        "window has passed."
+    )
     if first["reason"] == Reason.FINGERPRINT_MISMATCH:  # Sending it again with the same id would be rejected again.
         advice = (
             "If it was just resubmitted, wait. If you discarded it as a copy, no message is missing, so give it up."

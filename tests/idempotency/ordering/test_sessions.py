@@ -25,7 +25,7 @@ from shared.idempotency import (
     unblock,
 )
 from shared.idempotency.ordering.backlog import entries_of, line_id
-from shared.idempotency.ordering.missing import REPLACES
+from shared.idempotency.ordering.missing import REPLACES, naming
 from shared.idempotency.ordering.session_gaps import give_up_first
 from tests.support.counter import Bench, delivery, kinds
 
@@ -297,6 +297,7 @@ async def test_a_message_that_got_its_id_during_a_rollback_keeps_its_slot():
     body = {**session.body, "awaited": [*session.body["awaited"], listed_by_old_release]}
     await bench.memory.commit("1", [Upsert(session.id, body)])
     bench.mended = True
-    order = [*(delivery(message_id=str(n)) for n in range(21)), renamed(None, "new"), delivery(message_id="last")]
+    with_id = replace(delivery(message_id="new"), properties=naming("", delivery(message_id=None)))
+    order = [*(delivery(message_id=str(n)) for n in range(21)), with_id, delivery(message_id="last")]
     assert kinds([await steps.consume(each) for each in order]) == [Processed] * 23
     assert await waiting(bench) == []

@@ -1,15 +1,20 @@
 """Tests `sessions repair` with the real SDKs, on Cosmos DB and on Table storage."""
 
 import asyncio
+import json
 from contextlib import asynccontextmanager
 from dataclasses import replace
 
 import pytest
 from azure.servicebus import ServiceBusMessage
 
-from shared.idempotency import Create, Delivery, Rejected
+from shared.idempotency import AfterRejection, Create, Delivery, Line, Rejected
 from shared.idempotency.documents.ids import BACKLOG_PREFIX
 from shared.operations.audit.trail import find_actions
+from shared.operations.errors import Gaps, InvalidRequest
+from shared.operations.status.report import status
+from shared.operations.stuck_work.session_repair import Repair
+from shared.transports.cloud_events import deliveries_in
 from shared.transports.resubmission import as_first_sent
 from tests.support.hotel import booking
 from tests.support.terminal import WHY, choices, with_reason
@@ -143,8 +148,8 @@ async def test_after_a_second_rejection_repair_comes_first_and_unblock_last(hote
     assert "1 would be resubmitted" in (await hotel.cli(*steps[1]["arguments"][:-2], "--dry-run")).out
     async with working(hotel):
         ran = await hotel.cli(*with_reason(steps[1]["arguments"]))
-    assert (ran.code, "is given up. Discard it." in ran.out) == (0, True)
-    assert (await hotel.nights("1"), hotel.counts(QUEUE)) == (1, (0, 1))
+    assert (ran.code, "discarded. The audit trail keeps a copy." in ran.out) == (0, True)
+    assert (await hotel.nights("1"), hotel.counts(QUEUE)) == (1, (0, 0))
     assert [each.parameters for each in await find_actions(hotel.services) if each.action == "give up"] == [
         {"without": "m0"}
     ]
@@ -155,6 +160,16 @@ async def test_it_stops_if_the_app_does_not_run_and_loses_nothing(hotel, monkeyp
     await block(hotel, 3)
     [stopped] = (await hotel.cli.json("sessions", "repair", SESSION, *WHY, code=1))["results"]
     assert ("Check that the app is running" in stopped["next_step"]["advice"], hotel.counts(QUEUE)) == (True, (3, 0))
+
+
+async def test_it_stops_at_a_discarded_message_without_waiting_for_a_minute(hotel, monkeypatch):
+    monkeypatch.setattr("shared.operations.stuck_work.session_repair._MAX_STALL", float("inf"))
+    await block(hotel, 3)
+    await fix(hotel)
+    await hotel.cli.json("dead-letters", "discard", "--message-id", "m1", *WHY)
+    async with working(hotel):
+        [stopped] = (await hotel.cli.json("sessions", "repair", SESSION, *WHY, code=1))["results"]
+    assert stopped["next_step"]["otherwise"]["arguments"][3:5] == ["--without", "m1"]
 
 
 async def test_a_session_is_as_old_as_its_first_dead_letter(hotel):
@@ -172,4 +187,58 @@ async def test_a_discard_says_that_a_running_repair_has_applied_the_message(hote
     await fix(hotel)
     await hotel.deliver(booking("1", after=0, fault="Refused"), "m0", QUEUE)
     results = (await hotel.cli.json("dead-letters", "discard", "--all", *WHY))["results"]
+    assert "keeps waiting" in results[1]["detail"]
     assert ["already been processed" in each["detail"] for each in results] == [True, False]
+
+
+async def dead_letter(hotel, reason, message):
+    bus = hotel.services.service_bus()
+    async with bus.get_queue_sender(QUEUE) as sender, bus.get_queue_receiver(QUEUE, session_id="1") as receiver:
+        await sender.send_messages(message)
+        await receiver.dead_letter_message(*await receiver.receive_messages(1, 30), reason, "")
+
+
+async def test_running_it_again_clears_a_session_that_has_opened_and_names_what_was_not_awaited(hotel):
+    await block(hotel, 1)
+    await dead_letter(hotel, "Blocked", ServiceBusMessage(booking("1"), message_id="other", session_id="1"))
+    await fix(hotel)
+    await hotel.deliver(booking("1", after=0, fault="Refused"), "m0", QUEUE)
+    ran = await hotel.cli.json("sessions", "repair", SESSION, *WHY)
+    assert (ran["results"][0]["problem"], hotel.counts(QUEUE)) == ("", (0, 1))
+    assert f"they were not resubmitted: {QUEUE}:2." in ran["notes"][0]
+    assert "not found" in (await hotel.cli.json("sessions", "repair", "bookings:1", *WHY, code=2))["error"]
+
+
+async def test_one_event_of_a_batch_is_not_given_up_with_the_others(hotel):
+    common = {"specversion": "1.0", "source": "/shop", "type": "booked"}
+    events = [
+        common | {"id": id, "data": {"room": "1", "fault": fault}} for id, fault in (("e0", "Refused"), ("e1", ""))
+    ]
+    batch = {
+        "body": json.dumps(events).encode(),
+        "message_id": "b",
+        "content_type": "application/cloudevents-batch+json",
+    }
+    await hotel.services.consumers[QUEUE].consumer.consume_all(deliveries_in(Delivery(source=QUEUE, **batch), None))
+    await dead_letter(hotel, "Refused", ServiceBusMessage(**batch, session_id="1"))
+    refused = await hotel.cli.json("sessions", "repair", SESSION, "--without", "e0", *WHY, code=2)
+    assert ("one event of the batch" in refused["error"], hotel.counts(QUEUE)) == (True, (0, 1))
+    assert "Waits for e0" in (await hotel.cli("sessions", "list")).out
+
+
+async def test_an_awaited_message_that_the_broker_has_dead_lettered_is_no_second_problem(hotel):
+    await hotel.deliver(booking("1", fault="Refused"), "m", QUEUE)
+    expired = ServiceBusMessage(booking("1", fault="Refused"), message_id="m", session_id="1")
+    await dead_letter(hotel, "TTLExpiredException", expired)
+    assert (await next_step(hotel))["arguments"][:2] == ["sessions", "repair"]
+
+
+async def test_a_session_whose_consumer_now_goes_on_is_unblocked(hotel):
+    await block(hotel, 2)
+    declared = hotel.services.consumers[QUEUE]
+    going_on = replace(declared.consumer, line=Line(10, AfterRejection.GO_ON))
+    hotel.services.consumers[QUEUE] = replace(declared, consumer=going_on)
+    [group] = await status(hotel.services, Gaps())
+    assert group.next_step.arguments[:2] == ("sessions", "unblock")
+    with pytest.raises(InvalidRequest, match="no longer blocks"):
+        await Repair(services=hotel.services, audit=None, gaps=Gaps()).run([SESSION], print)

@@ -38,7 +38,8 @@ class App:
         self._world = world
         self.is_old = world.scenario.old_release == "first"
         self.is_deployed = False
-        """Whether the code that ignores the unwanted messages is running."""
+        """Whether the code that ignores the unwanted messages, or that declares the identity, is running."""
+        self.starts_at = 0
         self.jammed = set()
         """The sessions whose list 0.5.0 has filled."""
 
@@ -48,7 +49,11 @@ class App:
                 await old_release.keep_in_line(work)
             await self._handle(self._world.steps[work.delivery.session_id][number], work)
 
-        in_body = {"identity": lambda delivery: f"n{json.loads(delivery.body)['number']}"}
+        def identity(delivery):
+            number = json.loads(delivery.body)["number"]
+            is_declared = self.is_deployed or self._world.scenario.ids == "in the body"
+            return f"n{number}" if is_declared or number == 0 else None
+
         return IdempotentConsumer(
             name=CONSUMER,
             parse=self._parse,
@@ -61,7 +66,7 @@ class App:
             clock=LoopClock(),
             hook=silent,
             random=self._world.random.random,
-            **(in_body if self._world.scenario.ids == "in the body" else {}),
+            **({"identity": identity} if self._world.scenario.ids.startswith("in the body") else {}),
         )
 
     def _parse(self, delivery):
@@ -95,6 +100,7 @@ class App:
             if not queue:
                 self._world.broker.arrival[session].clear()
                 await self._world.broker.arrival[session].wait()
+            await asyncio.sleep(max(0, self.starts_at - LoopClock().monotonic()))
             message = queue[0]
             new, old = self._world.random.choice(instances)
             try:

@@ -63,9 +63,11 @@ class Operator:
 
     async def _follow(self, step):
         self._world.note("follows", " ".join(step.arguments), step.advice)
+        if "declare identity=" in step.advice and not self._world.scenario.ids.startswith("in the body"):
+            step = step.otherwise
         match step.arguments:
             case ("sessions", "repair", *names, "--why", _):
-                await self._repair_or_edit(step, names)
+                await self._fix_and_repair(step, names)
             case ("explain", "--", session):
                 await self._without_letter(step, session)
             case ("dead-letters", "show" | "resubmit", name, *_) if not name.startswith("--"):
@@ -76,10 +78,7 @@ class Operator:
             case _:
                 require(False, f"unexpected advice: {step}")
 
-    async def _repair_or_edit(self, step, names):
-        if "declare identity=" in step.advice:  # These bodies have no id.
-            await self._follow(step.otherwise)
-            return
+    async def _fix_and_repair(self, step, names):
         if "Remove the cause of the refusal" in step.advice:
             self._world.remove_first_refusals(name.partition(":")[2] for name in names)
         if "pause it" in step.advice:
@@ -105,15 +104,15 @@ class Operator:
         scenario = self._world.scenario
         is_calm = scenario.operators == 1 and scenario.old_release != "during the repair" and not scenario.crashes
         if "pause it" in result.next_step.advice:
-            require(scenario.rate or not is_calm, f"stalled without a cause: {result}")
+            require(scenario.rate or scenario.stopped_for or not is_calm, f"stalled without a cause: {result}")
             self._world.pause_producers()
-        if "was not found" in result.next_step.advice and is_calm and not scenario.rate > 1:
+        if "was not found" in result.next_step.advice and is_calm and not scenario.stopped_for and scenario.rate <= 1:
             require(scenario.discard != "none" or scenario.lost_slot, f"a dead letter was overlooked: {result}")
 
     async def _without_letter(self, step, session):
         """The history shows whether the message was discarded, or is on its way."""
         label = step.otherwise.arguments[4]
-        if self._world.give_up(session, label):
+        if self._world.give_up(session, label, is_copy="as a copy" in step.advice):
             await self._repair([step.otherwise.arguments[2]], without=label)
         else:
             await asyncio.sleep(5)

@@ -4,6 +4,7 @@ from dataclasses import replace
 
 from shared.idempotency.ordering import backlog, session_gaps, sessions
 from shared.idempotency.ordering.backlog import Backlog
+from shared.operations.failed_messages import resubmission
 from shared.operations.failed_messages.dead_letters import Feed
 from shared.operations.failed_messages.resubmission import Discard
 from shared.operations.stuck_work import awaited_letters, session_letters, session_repair
@@ -101,6 +102,11 @@ PLANTED = {
         [(sessions, "_is_turn_of", let_a_renamed_message_pass), (backlog, "position", lambda *_: None)],
         "stalled without a cause",
     ),
+    "a copy without an id is not recognised": (
+        Scenario(ids="in the body, declared late"),
+        [(resubmission, "naming", lambda *_: {})],
+        "stalled without a cause",
+    ),
     "any duplicate releases an entry": (
         Scenario(first="reused id", copies=0.5),
         [(session_gaps, "remove_done", release_whatever_is_found)],
@@ -122,7 +128,7 @@ PLANTED = {
         "stalled without a cause",
     ),
     "the repair waits forever": (
-        Scenario(discard="before"),
+        Scenario(stopped_for=350),
         [(session_repair, "_MAX_STALL", float("inf"))],
         "never ends",
     ),

@@ -46,7 +46,7 @@ class Producers:
 
     def id_of(self, step):
         prefix = "" if self._world.scenario.ids == "shared by sessions" else step.session
-        return None if self._world.scenario.ids == "in the body" else f"{prefix}m{step.number}"
+        return None if self._world.scenario.ids.startswith("in the body") else f"{prefix}m{step.number}"
 
     def steps_in(self, message):
         deliveries = deliveries_in(as_first_sent(message.delivery), None)

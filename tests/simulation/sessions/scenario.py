@@ -42,6 +42,8 @@ class Scenario:
     rate: float = 0
     """The messages per second that each session's producer sends during the repair."""
     old_release: str = "never"
+    stopped_for: float = 0
+    """The seconds for which the app does not run after the repair has begun."""
     lost_slot: bool = False
     detects_duplicates: bool = False
 
@@ -51,8 +53,8 @@ def draw(choices):
         return among(choices, options)
 
     is_real = one(*[False] * 19, True)
-    ids = one("unique", "unique", "shared by sessions", "in the body")
-    faults = ("refused", "malformed", "unwanted") if ids == "in the body" else FAULTS
+    ids = one("unique", "unique", "shared by sessions", "in the body", "in the body, declared late")
+    faults = ("refused", "malformed", "unwanted") if ids.startswith("in the body") else FAULTS
     store = one("strong", "lagging", "table")
     return Scenario(
         limits=REAL_LIMITS if is_real else Limits(),
@@ -63,7 +65,7 @@ def draw(choices):
         others=tuple(one(*faults) for _ in range(one(0, 1, 3))),
         copies=one(0, 0, 0.25),
         ids=ids,
-        batches=one(False, False, False, True),
+        batches=ids != "in the body, declared late" and one(False, False, False, True),
         effects=store != "table" and one(False, False, True),
         crashes=one(0, 0, 0.1),
         kills=one(0, 0, 4),
@@ -73,4 +75,5 @@ def draw(choices):
         old_release=one("never", "never", "first", "after the block", "during the repair"),
         lost_slot=one(*[False] * 9, True),
         detects_duplicates=ids != "shared by sessions" and one(False, True),
+        stopped_for=one(*[0] * 9, 90),
     )

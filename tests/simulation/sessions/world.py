@@ -1,6 +1,7 @@
 """Runs one incident, and shows the operators what they could find out about it."""
 
 import asyncio
+import hashlib
 import random
 from contextlib import ExitStack, suppress
 from contextvars import ContextVar
@@ -11,6 +12,7 @@ from shared.idempotency import (
 )
 from shared.idempotency.documents.ids import BACKLOG_PREFIX
 from shared.idempotency.ordering import backlog
+from shared.idempotency.ordering.missing import label_of
 from shared.operations.failed_messages import once_queues, resubmission
 from shared.operations.failed_messages.dead_letters import DeadLetters
 from shared.operations.failed_messages.model import Selection
@@ -87,15 +89,18 @@ class World:
         self.producers.is_paused = True
         self.reached.add("paused")
 
-    def give_up(self, session, label):
+    def give_up(self, session, label, *, is_copy):
         """Decide whether to give up the first message. Otherwise it is waited for, or sent again."""
-        if self.broker.sessions[session]:
+        if self.broker.sessions[session] or label != self._first_label(session):  # `status` may have been stale.
             return False
         steps = self.steps[session]
         if any(each.given_up_as == label for each in steps):
             return True  # The command was killed, or a colleague is running it.
-        if any(each.is_applied and self.producers.id_of(each) == label for each in steps):
+        if is_copy or any(each.is_applied and self.producers.id_of(each) == label for each in steps):
             return True  # It was a copy, which has been discarded.
+        unwanted = [hashlib.sha256(each.sent_as[1]).hexdigest() for each in steps if each.fault == "unwanted"]
+        if self.scenario.old_release != "never" and any(each.startswith(label) for each in unwanted):
+            return True  # 0.5.0 has ignored its copy without recognising it.
         first = next((each for each in steps if each.is_due), None)
         if first is None or not (label == "(unknown)" or first.is_discarded):
             return False
@@ -106,6 +111,14 @@ class World:
         first.given_up_as = label
         self.reached.add("gave up")
         return True
+
+    def _first_label(self, session):
+        documents = self.database.documents(session)
+        first = next(iter(documents[backlog.line_id(CONSUMER)].body["awaited"]), None)
+        if first and "slots" in first:
+            slot = documents.get(backlog.part_id(CONSUMER, first["slots"][0]))
+            return label_of(slot.body["awaited"]) if slot else "(unknown)"
+        return first and label_of(first)
 
     # The checks during the run.
 
@@ -199,6 +212,7 @@ class World:
     async def _repair(self):
         scenario = self.scenario
         self.app.is_deployed = True
+        self.app.starts_at = LoopClock().monotonic() + scenario.stopped_for
         for steps in self.steps.values():
             for step in [each for each in steps if each.fault == "unwanted" and self.random.random() < 0.5]:
                 self.producers.send_again(step)
@@ -264,7 +278,9 @@ class World:
             is_certain = not (scenario.kills or scenario.discard == "before, and sent again")
             require(was_told or not (step.is_applied and is_certain), f"discarded and applied without a word: {step}")
         is_calm = not (scenario.crashes or scenario.kills or scenario.lost_slot or scenario.old_release != "never")
-        if is_calm and not {"no id", "reused id", "malformed"} & {scenario.first, *scenario.others}:
+        # The pointer for a message's old name stays if its slot is rewritten.
+        has_edits = {"no id", "reused id", "malformed"} & {scenario.first, *scenario.others}
+        if is_calm and not has_edits and not scenario.ids.startswith("in the body"):
             left = [id for each in self.steps for id in self.database.documents(each) if id.startswith(BACKLOG_PREFIX)]
             require(not left, f"{len(left)} slots and pointers are left")
 

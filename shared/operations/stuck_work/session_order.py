@@ -1,0 +1,90 @@
+"""Sorts the messages that `dead-letters resubmit` sends, so that a blocked session gets them in its own order."""
+
+from collections import OrderedDict, defaultdict
+from collections.abc import Sequence
+from itertools import batched
+from typing import Any
+
+from ...app import Declared
+from ...idempotency import Delivery, IdempotentConsumer
+from ...idempotency.identity.identification import partition_of
+from ...idempotency.ordering.backlog import AWAITED, entries_of, line_id
+from ...idempotency.ordering.missing import Entry, Name, before_renaming, entry_for, label_of, names_of, position
+from ...idempotency.storage.store import MAX_DOCUMENTS_PER_READ, read_across
+from ..failed_messages.identification import key_of
+from ..failed_messages.prediction import Advice, Prediction
+
+
+class _Awaited:
+    """What one session will still wait for once the copies that are planned so far have been processed."""
+
+    def __init__(self, entries: Sequence[Entry] = ()) -> None:
+        self.entries = OrderedDict(enumerate(entries))
+        self.length = len(entries)
+        self._numbers: dict[Name, list[int]] = defaultdict(list)
+        for number, entry in self.entries.items():
+            for name in names_of(entry):
+                self._numbers[name].append(number)
+
+    @property
+    def first(self) -> int | None:
+        return next(iter(self.entries), None)
+
+    def number_of(self, key: str, delivery: Delivery) -> int | None:
+        names = names_of(entry_for(key, delivery)) + names_of(before_renaming(delivery) or {})
+        named = {number for name in names for number in self._numbers.get(name, ())}
+        candidates = sorted(number for number in (*named, self.first) if number is not None and number in self.entries)
+        index = position([self.entries[number] for number in candidates], key, delivery)
+        return None if index is None else candidates[index]
+
+
+class SessionOrder:
+    def __init__(self, declared: Declared) -> None:
+        self._consumer = declared.consumer
+        self._awaited: dict[str | None, _Awaited] = {None: _Awaited()}
+
+    async def plan(
+        self, messages: Sequence[Sequence[Delivery]], predictions: Sequence[Prediction]
+    ) -> list[tuple[int, Prediction]]:
+        """Return an (index, prediction) pair for each message, in the order in which the messages must be resent.
+
+        `predictions` says whether each message should be resent. A prediction is changed to SKIP (do not resend) if an
+        earlier failed message would still block the message's Service Bus session.
+        """
+        consumer = self._consumer
+        if not isinstance(consumer, IdempotentConsumer) or not consumer.line:
+            return list(enumerate(predictions))
+        partitions = {partition_of(consumer, delivery) for message in messages for delivery in message}
+        unread = [(each, line_id(consumer.name)) for each in partitions if each and each not in self._awaited]
+        for places in batched(unread, MAX_DOCUMENTS_PER_READ):
+            found = await read_across(consumer.store, places)
+            for partition, id in places:
+                awaited = found[partition, id].body[AWAITED] if (partition, id) in found else []
+                self._awaited[partition] = _Awaited(await entries_of(consumer.store, partition, consumer.name, awaited))
+
+        def turn(index: int) -> int:
+            awaited, number = self._locate(consumer, messages[index][0]) if messages[index] else (_Awaited(), None)
+            return awaited.length if number is None else number
+
+        order = sorted(range(len(messages)), key=turn)
+        return [(index, self._advance(consumer, messages[index], predictions[index])) for index in order]
+
+    def _advance(
+        self, consumer: IdempotentConsumer[Any], message: Sequence[Delivery], prediction: Prediction
+    ) -> Prediction:
+        for delivery in message if prediction.advice is not Advice.SKIP else ():
+            awaited, number = self._locate(consumer, delivery)
+            first = awaited.first
+            if number is not None and prediction.advice is Advice.DONE:
+                del awaited.entries[number]
+                return Prediction(Advice.SEND, "Already processed. The duplicate releases its session.")
+            if number is not None and number == first:
+                del awaited.entries[number]
+            elif first is not None and prediction.advice is Advice.SEND:
+                why = f"Blocked: its session waits for {label_of(awaited.entries[first])}. Repair the session instead."
+                return Prediction(Advice.SKIP, why, arguments=("sessions", "list"))
+        return prediction
+
+    def _locate(self, consumer: IdempotentConsumer[Any], delivery: Delivery) -> tuple[_Awaited, int | None]:
+        awaited, key = self._awaited[partition_of(consumer, delivery)], key_of(consumer, delivery)
+        return awaited, awaited.number_of(key.digest if key else "", delivery)
