@@ -94,7 +94,7 @@ class CosmosStore:
     sign_in: str = ""
     """Describes the identity, for the error of a request that is denied."""
     account_consistency: str | None = None
-    """The account's default consistency level, as `check_container` returns it. Without it, reads may be stale."""
+    """The account's default consistency level, such as "Strong". Without it, reads may be stale."""
     _session: Session = field(init=False, repr=False, compare=False, default_factory=Session)
 
     @property

@@ -124,16 +124,21 @@ async def open_container(
 
 async def check_container(
     container: ContainerProxy, partition_key_path: str, default_ttl: int | None = None, *, sign_in: str = ""
-) -> str | None:
+) -> None:
     """Check the container and its account for settings that would silently break deduplication.
-
-    Returns the account's default consistency level.
 
     `default_ttl` is the container's default time to live in seconds, if the app expects its documents to expire.
     `sign_in` is that of the `Account`.
 
     Raises `ContainerUnusable`, listing every problem and its remedy, or `TransientFailure` if there is no response.
     """
+    await checked_consistency(container, partition_key_path, default_ttl, sign_in=sign_in)
+
+
+async def checked_consistency(
+    container: ContainerProxy, partition_key_path: str, default_ttl: int | None, *, sign_in: str
+) -> str | None:
+    """Like `check_container`, but return the account's default consistency level."""
     name = container.container_link
     async with _startup_step(name, sign_in):
         properties = await container.read()

@@ -221,7 +221,7 @@ async def test_unexpected_error_opening_a_container_is_transient_and_shows_only_
     async def broken(*_: object, **__: object) -> None:
         raise LookupError("hunter2")
 
-    monkeypatch.setattr("shared.stores.cosmos_account.check_container", broken)
+    monkeypatch.setattr("shared.stores.cosmos_account.checked_consistency", broken)
     async with started(settings(cosmos)) as app:
         assert await app.ailment() == "LookupError"
         with pytest.raises(TransientFailure, match="LookupError") as failure:

@@ -138,13 +138,13 @@ class AzureClients:
     async def open_store(self, container: Container, hook: Hook) -> "CosmosStore":
         """Return a document store for a Cosmos DB container. Raises `ContainerUnusable` if it is misconfigured."""
         from ...stores.cosmos import CosmosStore
-        from ...stores.cosmos_account import check_container, check_contents
+        from ...stores.cosmos_account import check_contents, checked_consistency
 
         key = container.partition_key
         proxy = await self.container(container.name)
         sign_in = self.sign_in(CosmosSettings)
         default_ttl = self._declarations.topology.container(container.name).default_ttl
-        consistency = await check_container(proxy, key, default_ttl, sign_in=sign_in)
+        consistency = await checked_consistency(proxy, key, default_ttl, sign_in=sign_in)
         consumers = [each for each in self._declarations.consumers.values() if each.container == container]
         library_documents = any(map(stores_library_documents, consumers))
         await check_contents(proxy, key, library_documents=library_documents, sign_in=sign_in)
