@@ -66,8 +66,8 @@ class PoisonMessages:
         self.queue = queue
         self.count = 0
         """The number of all messages at the last peek, including hidden ones."""
-        self._function = services.runtime.declarations.once[queue.source.owner]
-        self.uses_base64 = uses_base64(self._function, services.target.settings)
+        self._protected = services.runtime.declarations.once[queue.source.owner]
+        self.uses_base64 = uses_base64(self._protected, services.target.settings)
         self._peeked: dict[str, Poisoned] = {}
 
     async def length(self) -> int:
@@ -186,11 +186,11 @@ class PoisonMessages:
 
     def _key_of(self, body: bytes, inserted_at: datetime) -> DeduplicationKey | None:
         """Return None if `identity` fails, or if it receives something other than the trigger's message."""
-        if self._function.parameter not in self._function.bindings:
+        if self._protected.parameter not in self._protected.bindings:
             return None
         message = Triggered(id=str(uuid4()), body=body, dequeue_count=1, insertion_time=inserted_at)  # type: ignore[no-untyped-call]
         with suppress(Rejection):
-            return messages.key_of(self._function.declaration, message)
+            return messages.key_of(self._protected.declaration, message)
         return None
 
 
