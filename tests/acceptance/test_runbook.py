@@ -26,7 +26,7 @@ from shared.operations.environment.target import Target
 from shared.operations.failed_messages.remedies import REMEDIES
 from shared.operations.status.checkpoints import readings
 from tests.support.hotel import app, booking
-from tests.support.terminal import Terminal, side_by_side, with_reason
+from tests.support.terminal import Terminal, choices, side_by_side, with_reason
 
 CONSUMERS = declarations_of(app).consumers
 EXPIRED, EXHAUSTED = "TTLExpiredException", "MaxDeliveryCountExceeded"
@@ -72,6 +72,8 @@ def messages(room, fault):
 def chosen(group):
     """Return the first step, or the second if the first only shows something or does not apply to the test's app."""
     step = group["next_step"]
+    if "OutOfOrder" in group["description"] and "after it was resubmitted" in step["advice"]:
+        return next(each for each in choices(step) if "wrong order" in each["advice"])
     only_shows = "--why" not in step["arguments"]
     body_has_no_id = "declare identity=" in step["advice"]
     is_never_sent_again = group["owner"] in NO_MESSAGE
@@ -157,13 +159,15 @@ class Incident:
         """Run the commands that `status` suggests. Consumers are handled in parallel, each one's commands in order.
 
         Each consumer's first command must succeed. A later one is allowed to fail, because the test keeps running
-        `status` and calling this method, which retries it.
+        `status` and calling this method, which retries it. A repair of messages that are out of order must stop.
         """
         steps = defaultdict(dict)
         for group in groups:
             steps[group["owner"]][self.as_typed(group)] = None
         codes = await side_by_side(steps.values())
-        assert all(first == 0 and set(later) <= {0, 1} for first, *later in codes), (codes, steps)
+        for (command, *_), (first, *later) in zip(steps.values(), codes, strict=True):
+            must_stop = "repair" in command and "stays:stays-OutOfOrder" in command
+            assert (first, set(later) <= {0, 1}) == (must_stop, True), (codes, steps)
 
 
 def test_the_table_has_every_reason_and_every_trigger():

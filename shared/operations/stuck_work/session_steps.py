@@ -16,7 +16,7 @@ def repairing(session: str, advice: str) -> Step:
 
 def giving_up(session: str, first: Entry) -> Step:
     unblocking = Step(
-        "To resubmit the messages one by one in another order, unblock. New messages then overtake them.",
+        "If they were sent in the wrong order, unblock, and resubmit them one by one. New messages then overtake them.",
         ("sessions", "unblock", session, *WHY),
     )
     arguments = ("sessions", "repair", session, "--without", label_of(first), *WHY)

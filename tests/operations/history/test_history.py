@@ -159,12 +159,12 @@ async def test_a_recovered_event_was_parked_first(hotel, monkeypatch, by_earlier
     name = await hotel.park(booking("7"), "m")
     [parked] = await explained(hotel)
     if by_earlier_release:
-        mark = ParkedRows.mark
+        merge = ParkedRows._merge
 
-        def without_time(rows, row, state, **options):
-            return mark(rows, replace(row, parked_at=None), state, **options)
+        def without_time(rows, row, changes):
+            return merge(rows, replace(row, parked_at=None), changes)
 
-        monkeypatch.setattr(ParkedRows, "mark", without_time)
+        monkeypatch.setattr(ParkedRows, "_merge", without_time)
     await hotel.cli.json("parked", "resubmit", name, *WHY)
     found = await explained(hotel)
     assert [each["what"] for each in found] == ["parked", "Resubmitted", "processed"]
