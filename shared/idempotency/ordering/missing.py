@@ -12,7 +12,10 @@ type Name = tuple[str, str]
 """One of those fields, and its value."""
 
 REPLACES = "replacesMessageId"
-"""The application property that holds the old id of a message resubmitted under a new id, or "" if it had none."""
+"""The application property that holds the old id of a message resubmitted under a new id.
+
+Commands up to 0.5.0 set it to "" for a message without an id, which then matches any other without one.
+"""
 REPLACES_UNNAMED = "idempotency.replacesUnnamed"
 """The application property that holds the body hash and the key of a resubmitted message that had no id."""
 
@@ -66,8 +69,6 @@ def position(missing: Sequence[Entry], key: str, delivery: Delivery) -> int | No
             if is_same(entry, message):
                 return index
     old_id = delivery.properties.get(REPLACES)
-    if not old_id and REPLACES_UNNAMED in delivery.properties:
-        return None  # Only the commands of earlier releases mean any message without an id.
     for index, entry in enumerate(missing):
         if (entry["messageId"] or "") == old_id:
             return index

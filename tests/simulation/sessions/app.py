@@ -86,7 +86,7 @@ class App:
         if step.fault == "refused":
             raise Refused("No tariff.")
         if self._world.scenario.effects:
-            await work.effect("call", call)
+            await work.effect("call", call, request=step.number)
         work.upsert({"id": "last", "applied": step.number})
 
     async def work(self, session):
