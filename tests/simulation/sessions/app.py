@@ -8,6 +8,7 @@ from datetime import timedelta
 from shared.idempotency import (
     Busy,
     CommitConflict,
+    Delivery,
     Effect,
     IdempotentConsumer,
     InboxMarker,
@@ -19,13 +20,14 @@ from shared.idempotency import (
     silent,
 )
 from shared.idempotency.errors import Unwanted
+from shared.idempotency.ordering.missing import entry_for
 from shared.operations.failed_messages.identification import key_of
 from shared.transports.cloud_events import deliveries_in
 from shared.transports.service_bus import DeadLetter, settlement_of
 from tests.support.effect_bench import LoopClock
 
 from . import old_release
-from .broker import CONSUMER
+from .broker import CONSUMER, QUEUE
 from .database import Connection
 from .oracle import check_turn
 
@@ -68,6 +70,12 @@ class App:
             random=self._world.random.random,
             **({"identity": identity} if self._world.scenario.ids.startswith("in the body") else {}),
         )
+
+    def entry_of(self, step):
+        id, body = step.sent_as
+        delivery = Delivery(source=QUEUE, message_id=id, body=body, session_id=step.session)
+        key = key_of(self.consumer(Connection(self._world)), delivery)
+        return entry_for(key.digest if key else "", delivery)
 
     def _parse(self, delivery):
         body = json.loads(delivery.body)

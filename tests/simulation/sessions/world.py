@@ -1,7 +1,6 @@
 """Runs one incident, and shows the operators what they could find out about it."""
 
 import asyncio
-import hashlib
 import random
 from contextlib import ExitStack, suppress
 from contextvars import ContextVar
@@ -12,7 +11,7 @@ from shared.idempotency import (
 )
 from shared.idempotency.documents.ids import BACKLOG_PREFIX
 from shared.idempotency.ordering import backlog
-from shared.idempotency.ordering.missing import label_of
+from shared.idempotency.ordering.missing import is_same, label_of
 from shared.operations.failed_messages import once_queues, resubmission
 from shared.operations.failed_messages.dead_letters import DeadLetters
 from shared.operations.failed_messages.model import Selection
@@ -91,15 +90,16 @@ class World:
 
     def give_up(self, session, label, *, is_copy):
         """Decide whether to give up the first message. Otherwise it is waited for, or sent again."""
-        if self.broker.sessions[session] or label != self._first_label(session):  # `status` may have been stale.
+        entry = self._first_entry(session)
+        if self.broker.sessions[session] or not entry or label != label_of(entry):  # `status` may have been stale.
             return False
         steps = self.steps[session]
         if any(each.given_up_as == label for each in steps):
             return True  # The command was killed, or a colleague is running it.
         if is_copy or any(each.is_applied and self.producers.id_of(each) == label for each in steps):
             return True  # It was a copy, which has been discarded.
-        unwanted = [hashlib.sha256(each.sent_as[1]).hexdigest() for each in steps if each.fault == "unwanted"]
-        if self.scenario.old_release != "never" and any(each.startswith(label) for each in unwanted):
+        unwanted = [self.app.entry_of(each) for each in steps if each.fault == "unwanted"]
+        if self.scenario.old_release != "never" and any(is_same(entry, each) for each in unwanted):
             return True  # 0.5.0 has ignored its copy without recognising it.
         first = next((each for each in steps if each.is_due), None)
         if first is None or not (label == "(unknown)" or first.is_discarded):
@@ -112,13 +112,13 @@ class World:
         self.reached.add("gave up")
         return True
 
-    def _first_label(self, session):
+    def _first_entry(self, session):
         documents = self.database.documents(session)
         first = next(iter(documents[backlog.line_id(CONSUMER)].body["awaited"]), None)
         if first and "slots" in first:
             slot = documents.get(backlog.part_id(CONSUMER, first["slots"][0]))
-            return label_of(slot.body["awaited"]) if slot else "(unknown)"
-        return first and label_of(first)
+            return slot.body["awaited"] if slot else backlog._UNKNOWN
+        return first
 
     # The checks during the run.
 
