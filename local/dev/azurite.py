@@ -1,6 +1,7 @@
 """Finds Azurite, and installs the pinned version into the user's cache on first use."""
 
 import hashlib
+import os
 import shutil
 from pathlib import Path
 
@@ -22,14 +23,12 @@ _NEEDS_NODE = f"Azurite needs Node {OLDEST_NODE} or newer, with npm, from https:
 def cache_folder() -> Path:
     """Where the pinned version is installed. Another lock file gets another folder."""
     digest = hashlib.sha256((MANIFESTS / "package-lock.json").read_bytes()).hexdigest()[:12]
-    return platformdirs.user_cache_path("idempotent-consumers") / f"azurite-{digest}"
+    return _user_cache() / f"azurite-{digest}"
 
 
 async def azurite_program() -> Path:
     """The script that starts Azurite. Raises PartFailed if Node is missing or the installation fails."""
-    version = (await output_of("Running node", (_find("node"), "--version"), MANIFESTS, VERSION_SECONDS)).strip()
-    if int(version.removeprefix("v").partition(".")[0]) < OLDEST_NODE:
-        raise PartFailed(f"Node {version} is too old. {_NEEDS_NODE}")
+    await _choose_node()
     if PROGRAM.exists():
         return PROGRAM
     folder = cache_folder()
@@ -43,6 +42,30 @@ async def azurite_program() -> Path:
             await output_of("Installing Azurite", (_find("npm"), "ci", *flags), folder, INSTALL_SECONDS)
             stamp.touch()
     return folder / PROGRAM.relative_to(MANIFESTS)
+
+
+def _user_cache() -> Path:
+    return platformdirs.user_cache_path("idempotent-consumers")
+
+
+async def _choose_node() -> None:
+    """Put the Node that make has downloaded on the PATH, unless the machine has a suitable one."""
+    downloaded = _user_cache() / "nodejs/bin"
+    if not (downloaded / "node").exists():
+        await _check_node()
+        return
+
+    try:
+        await _check_node()
+        _find("npm")
+    except PartFailed:
+        os.environ["PATH"] = os.pathsep.join((str(downloaded), *os.get_exec_path()))
+
+
+async def _check_node() -> None:
+    version = (await output_of("Running node", (_find("node"), "--version"), MANIFESTS, VERSION_SECONDS)).strip()
+    if int(version.removeprefix("v").partition(".")[0]) < OLDEST_NODE:
+        raise PartFailed(f"Node {version} is too old. {_NEEDS_NODE}")
 
 
 def _find(program: str) -> str:

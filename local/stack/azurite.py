@@ -56,7 +56,7 @@ async def start_azurite(
 def _command(ports: Sequence[int], program: Path, data: Path | None) -> tuple[str, ...]:
     node = shutil.which("node")
     if node is None or not program.exists():
-        raise PartFailed("azurite is not installed. `make run` and `make up` install it; they need Node 20 or newer.")
+        raise PartFailed("azurite is not installed, or Node is not on the PATH. `make run` and `make up` provide both.")
     flags = [
         (f"--{service}Port", str(port), f"--{service}KeepAliveTimeout", str(KEEP_ALIVE_SECONDS))
         for service, port in zip(("blob", "queue", "table"), ports, strict=True)
