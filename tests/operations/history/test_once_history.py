@@ -13,9 +13,13 @@ async def history(shop):  # noqa: F811
     return {each["what"]: each for each in (await shop.cli.json("explain", "a"))["events"]}
 
 
-async def test_a_finished_call_shows_its_result(shop):  # noqa: F811
+async def test_a_finished_call_shows_its_result_and_expiry(shop):  # noqa: F811
     await shop.deliver("item", id="a")
-    assert (await history(shop))["processed"]["summary"] == 'message a, result "first"'
+    event = (await history(shop))["processed"]
+    result, expiry = event["summary"].split(", marker expires ")
+    assert result == 'message a, result "first"'
+    assert round((datetime.fromisoformat(f"{expiry}Z") - datetime.now(UTC)) / timedelta(days=1)) == 28
+    assert event["summary"] in (await shop.cli("explain", "a")).out
 
 
 @pytest.mark.parametrize(("minutes", "state"), [(-1, "running"), (1, "crashed")])
