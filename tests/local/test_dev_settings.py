@@ -1,7 +1,19 @@
-"""What `dev` prints for missing app settings."""
+"""What `dev` does about missing app settings."""
+
+import pytest
 
 from local import settings_file
+from local.dev.placeholders import placeholder_notices, placeholders
+from local.dev.plan import Plan
 from local.dev.server import missing_settings_advice
+from tests.support.dev import ROOT
+
+ENTRY = {"default": "https://mail.invalid", "requiredBy": ["mail"]}
+SWITCH = "AzureWebJobs.mail.Disabled"
+
+
+def plan_with(entries, required="Url"):
+    return Plan({"deployment": {"appSettings": entries}}, {}, [], [required])
 
 
 def test_the_printed_json_is_a_valid_settings_file(tmp_path):
@@ -11,3 +23,44 @@ def test_the_printed_json_is_a_valid_settings_file(tmp_path):
     file.write_text(example)
     assert settings_file.read_values(file) == {"FUNCTIONS_WORKER_RUNTIME": "python", "Url": "VALUE", "Key": "VALUE"}
     assert "Merge this into" in missing_settings_advice(["Other"], file)
+
+
+@pytest.mark.parametrize(
+    ("own", "added", "notice"),
+    [
+        ({}, {"Url": ENTRY["default"], SWITCH: "true"}, "Url is not set, so mail is disabled"),
+        ({SWITCH: "false"}, {"Url": ENTRY["default"]}, "mail gets its default"),
+        ({"Url": "mine", SWITCH: "true"}, {}, f'delete the line "{SWITCH}"'),
+        ({"Url": "mine"}, {}, None),
+        ({"URL": "as Windows spells a variable"}, {}, None),
+    ],
+)
+def test_a_placeholder_never_replaces_the_users_value(own, added, notice):
+    plan = plan_with({"Url": ENTRY})
+    assert placeholders(plan, own) == added
+    assert [notice in line for line in placeholder_notices(plan, added, own)] == ([True] if notice else [])
+
+
+@pytest.mark.parametrize(
+    "entries",
+    [
+        {"Url": {"default": "https://real.invalid"}},
+        {"Url": {"requiredBy": ["mail"]}},
+        {"Url": ENTRY | {"requiredBy": []}},
+        {"Url": ENTRY | {"requiredBy": "mail"}},
+        {"Url": ENTRY | {"default": ""}},
+        {"Url": ENTRY | {"default": 1}},
+        {"Url": ENTRY | {"default": "Endpoint=sb://prod.invalid/;SharedAccessKey=a2V5"}},
+        {"Undeclared": ENTRY},
+        {"Url": "text"},
+        ["Url"],
+    ],
+)
+def test_any_other_setting_stays_missing(entries):
+    assert placeholders(plan_with(entries), {}) == {}
+
+
+def test_a_copy_of_the_example_settings_is_told_that_no_payment_provider_runs():
+    example = settings_file.read_values(ROOT / "local.settings.example.json")
+    [notice] = placeholder_notices(plan_with({"PaymentsUrl": ENTRY}, "PaymentsUrl"), {}, example)
+    assert 'Delete the line "PaymentsUrl"' in notice
