@@ -11,6 +11,8 @@ import sys
 import time
 from pathlib import Path
 
+from local import platforms
+
 MEASUREMENTS = {
     "like_for_like": "--rounds 7",
     "peers": "--messages 60 --rounds 11",
@@ -55,6 +57,7 @@ def main() -> int:
     parser.add_argument("names", nargs="*", choices=list(MEASUREMENTS), help="default: all")
     parser.add_argument("--keep", action="store_true", help="rewrite cost.json, the README's tables and the pictures")
     args = parser.parse_args()
+    platforms.bypass_proxy_for_loopback()
     names = args.names or list(MEASUREMENTS)
     failed = []
     for number, name in enumerate(names, 1):

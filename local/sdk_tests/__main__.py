@@ -12,6 +12,7 @@ import tempfile
 from collections.abc import Sequence
 from pathlib import Path
 
+from .. import platforms
 from . import cosmos, event_hubs, service_bus
 from .expectations import Comparison, Expectation, Kind, compare, read_expectations
 from .fetch import fetch
@@ -30,6 +31,7 @@ def main() -> int:
         parser.error("--folder holds the tests of one service: name it")
     chosen = [options.service] if options.service else list(SUITES)
     suites = [cosmos.SUITE_OVER_HTTPS] if options.https else [SUITES[name] for name in chosen]
+    platforms.bypass_proxy_for_loopback()
     outcomes = [_run(suite, options.files, options.folder) for suite in suites]
     as_expected = all(outcomes)
     print("as expected" if as_expected else "not as expected")

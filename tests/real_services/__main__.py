@@ -16,6 +16,7 @@ import pytest
 
 from shared.app import Connections, Service
 from shared.operations.errors import InvalidRequest
+from shared.operations.platforms import bypass_proxy_for_loopback
 from shared.operations.text import escaped
 from tests.contract.azure_services import PREFIX, AzureServices, Place
 
@@ -153,6 +154,7 @@ def main() -> int:
     logging.getLogger().addHandler(logging.NullHandler())  # the SDKs log the errors that the report shows
     signal.signal(signal.SIGINT, signal.default_int_handler)
     signal.signal(signal.SIGTERM, lambda *_: signal.raise_signal(signal.SIGINT))
+    bypass_proxy_for_loopback()
     return Run(connections).run()
 
 

@@ -9,6 +9,7 @@ from local.host.settlement import messages as host_messages
 from shared.transports.settlement import Settlement, SettlementError, address_in
 from shared.transports.settlement_messages import dead_letter_request
 from tests.support.examples import LOCK_TOKEN
+from tests.support.proxy import refusing_proxy
 from tests.support.settlement_service import client_of, serving
 
 
@@ -17,6 +18,15 @@ async def test_a_message_is_completed_by_its_lock_token() -> None:
         await settlement.complete(LOCK_TOKEN)
         assert service.settled == [("complete",)]
         assert not service.locked
+
+
+async def test_settlement_ignores_a_proxy(monkeypatch) -> None:
+    with refusing_proxy() as (url, requests):
+        monkeypatch.setenv("https_proxy", url)
+        monkeypatch.delenv("no_proxy", raising=False)
+        async with serving() as service, client_of(service) as settlement:
+            await settlement.complete(LOCK_TOKEN)
+    assert requests == []
 
 
 async def test_a_message_is_dead_lettered_with_reason_and_description() -> None:

@@ -7,6 +7,7 @@ import pytest
 
 from shared.operations.dev.timers import Timer, TimerRuns
 from shared.operations.errors import InvalidRequest
+from tests.support.proxy import refusing_proxy, without_proxy_variables
 
 from .timer_stage import staged_timers
 
@@ -20,6 +21,9 @@ async def test_the_printed_command_fires_the_timer(storage: str, tmp_path: Path)
 
     async with staged_timers(storage, tmp_path) as stage:
         await stage.first_status("hourly")
-        curl = await asyncio.create_subprocess_shell(command.replace("http://127.0.0.1:7071", stage.host.url))
-        assert await curl.wait() == 0
+        command = command.replace("http://127.0.0.1:7071", stage.host.url)
+        with refusing_proxy() as (url, requests):
+            curl = await asyncio.create_subprocess_shell(command, env=without_proxy_variables() | {"http_proxy": url})
+            assert await curl.wait() == 0
+        assert requests == []
         await stage.sees("hourly", 1)
