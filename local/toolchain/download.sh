@@ -45,7 +45,7 @@ run_pip() {
     elif command -v apt-get >/dev/null; then
         # The Python of Debian and Ubuntu comes without pip. Downloading and unpacking their package needs no root.
         (cd "$installer" && apt-get download python3-pip-whl && dpkg -x ./*.deb .) ||
-            fail "$python has no pip, and apt could not download it. Try: sudo apt-get update"
+            fail "$python has no pip, and apt could not download it. If its package lists are old, run: sudo apt-get update"
         PYTHONPATH=$(find "$installer/usr" -name 'pip-*.whl') "$python" -m pip "$@"
     else
         fail "The download needs pip, which $python does not have."

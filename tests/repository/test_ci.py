@@ -9,25 +9,22 @@ from pathlib import Path
 import pytest
 import yaml
 
+from tests.support.machine import write_script
+
 ROOT = Path(__file__).parents[2]
 OPTIMISED = "echo --prefix=/usr --enable-optimizations"
 PLAIN = "echo --prefix=/usr"
-CONDA = 'mkdir -p "$5/bin"'
-ON_CONDAS_PYTHON = ["VENV=local/.run/optimised/venv", "PYTHON=local/.run/optimised/python/bin/python"]
+CONDA = '[ "$1" = create ] || exit 0; mkdir -p "$5/bin"; cp bin/python3.13 "$5/bin/python"'
+WITHOUT_NETWORK = f'[ "$1" = -c ] && {PLAIN}'
+ON_CONDAS_PYTHON = ["VENV=local/.run/optimised/venv", "PYTHON=CACHE/idempotent-consumers/python/bin/python"]
 
 
 def workflow(name):
     return yaml.safe_load((ROOT / f".github/workflows/{name}.yml").read_text())
 
 
-def write_script(path, text):
-    path.parent.mkdir(parents=True, exist_ok=True)
-    path.write_text(f"#!/bin/sh\n{text}\n")
-    path.chmod(0o755)
-
-
 @pytest.fixture
-def make_calls(tmp_path):
+def make_calls(tmp_path, tmp_path_factory, system_tools):
     """Provide a function that runs a copy of `.ci/run`, and returns the arguments of each `make`.
 
     Every tool except conda is present, and the Python on the PATH is optimised.
@@ -35,18 +32,20 @@ def make_calls(tmp_path):
     for script in (".ci/run", "local/prepare.sh"):
         (tmp_path / script).parent.mkdir()
         shutil.copy(ROOT / script, tmp_path / script)
+    shutil.copytree(ROOT / "local/toolchain", tmp_path / "local/toolchain")
 
     tools = tmp_path / "bin"
     write_script(tools / "python3.13", OPTIMISED)
     for tool in ("make", "chromium", "bicep", "actionlint", "pwsh"):
         write_script(tools / tool, '(IFS="|"; echo "$*")')
-    for tool in ("bash", "sh", "dirname", "mkdir", "rm", "touch"):
-        (tools / tool).symlink_to(shutil.which(tool))
+    write_script(tools / "apt-get", "exit 100")
+    cache = str(tmp_path_factory.mktemp("cache"))
+    environment = {"PATH": f"{tools}:{system_tools}", "XDG_CACHE_HOME": cache}
 
     def run(arguments):
         command = [tmp_path / ".ci/run", *arguments.split()]
-        output = subprocess.check_output(command, env={"PATH": str(tools)}, text=True)  # noqa: S603
-        return [line.split("|") for line in output.splitlines()]
+        output = subprocess.check_output(command, env=environment, text=True)  # noqa: S603
+        return [line.split("|") for line in output.replace(cache, "CACHE").splitlines()]
 
     return run
 
@@ -72,7 +71,7 @@ def test_without_arguments_the_script_runs_everything(make_calls):
         ({"bin/python3.13": PLAIN, "bin/micromamba": CONDA}, ON_CONDAS_PYTHON),
         ({"bin/python3.13": PLAIN, "bin/conda": CONDA}, ON_CONDAS_PYTHON),
         ({".venv/bin/python": PLAIN, "bin/conda": CONDA}, ON_CONDAS_PYTHON),
-        ({"bin/python3.13": PLAIN}, []),
+        ({"bin/python3.13": WITHOUT_NETWORK}, []),
         ({"bin/python3.13": PLAIN, "bin/conda": f"{CONDA}; exit 1"}, []),
     ],
 )

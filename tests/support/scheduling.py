@@ -12,6 +12,7 @@ GROUPS = (
     "manual/",
     "distribution/",
     "real_services/",
+    "repository/test_other_machines",
     "idempotency/retries/test_scenarios_slow",
     "idempotency/retries/test_incidents_slow",
     "acceptance/test_runbook",
