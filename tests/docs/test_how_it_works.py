@@ -3,9 +3,9 @@
 import json
 import re
 
+from idempotent_consumers import Delivery
 from idempotent_consumers.app import Runtime
 
-from idempotent_consumers import Delivery
 from local.cosmos import Cosmos
 
 from .pages import load, path_of

@@ -8,10 +8,6 @@ from decimal import Decimal
 from uuid import UUID
 
 import pytest
-from idempotent_consumers.app import DeclarationError, StripeSignature
-from idempotent_consumers.testing import Harness, Request, verify
-from pydantic import BaseModel, Field, create_model, model_validator
-
 from idempotent_consumers import (
     BodyField,
     Duplicate,
@@ -23,6 +19,10 @@ from idempotent_consumers import (
     Rejected,
     UnitOfWork,
 )
+from idempotent_consumers.app import DeclarationError, StripeSignature
+from idempotent_consumers.testing import Harness, Request, verify
+from pydantic import BaseModel, Field, create_model, model_validator
+
 from shared.transports.timer import Every
 
 from .apps import add, bank, body, deposit, queue_app

@@ -6,9 +6,8 @@ from contextlib import suppress
 from functools import partial, wraps
 
 import pytest
-from idempotent_consumers.testing import Harness, LikelyMistakeWarning, verify
-
 from idempotent_consumers import Effect, Processed, Refused
+from idempotent_consumers.testing import Harness, LikelyMistakeWarning, verify
 
 from .apps import body, queue_app
 

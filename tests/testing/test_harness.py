@@ -6,10 +6,6 @@ from datetime import timedelta
 from decimal import Decimal
 
 import pytest
-from idempotent_consumers.app import Topology
-from idempotent_consumers.testing import Harness, LikelyMistakeWarning
-from pydantic import BaseModel
-
 from idempotent_consumers import (
     ApplicationProperty,
     Duplicate,
@@ -23,6 +19,9 @@ from idempotent_consumers import (
     SystemProperty,
     TransientFailure,
 )
+from idempotent_consumers.app import Topology
+from idempotent_consumers.testing import Harness, LikelyMistakeWarning
+from pydantic import BaseModel
 
 from .apps import add, bank, body, cloud_event, deposit, queue_app, real_call
 

@@ -4,10 +4,9 @@ import asyncio
 import traceback
 
 import pytest
+from idempotent_consumers import OutboxMessage, Processed, State, Versions
 from idempotent_consumers.testing import Harness
 from pydantic import BaseModel
-
-from idempotent_consumers import OutboxMessage, Processed, State, Versions
 
 from .apps import bank, body, deposit, failure, queue_app
 

@@ -6,9 +6,9 @@ from contextlib import suppress
 from uuid import uuid4
 
 import pytest
+from idempotent_consumers import Create, Effect, OutboxMessage, Refused, TransientFailure
 from idempotent_consumers.testing import Request, verify
 
-from idempotent_consumers import Create, Effect, OutboxMessage, Refused, TransientFailure
 from shared.idempotency.effects.steps import Steps
 
 from ..apps import TWO, add, bank, body, deposit, failure, queue_app, real_call

@@ -4,9 +4,8 @@ import asyncio
 from unittest.mock import AsyncMock
 
 import pytest
-from idempotent_consumers.testing import verify
-
 from idempotent_consumers import Effect, Refused
+from idempotent_consumers.testing import verify
 
 from ..apps import TWO, bank, body, deposit, failure, queue_app, real_call
 

@@ -6,10 +6,6 @@ from datetime import UTC, datetime, timedelta
 from uuid import uuid4
 
 import pytest
-from idempotent_consumers.app import Entity
-from idempotent_consumers.testing import Message, Request, Tick, verify
-from pydantic import BaseModel
-
 from idempotent_consumers import (
     AfterRejection,
     DestinationKind,
@@ -20,6 +16,9 @@ from idempotent_consumers import (
     TransientFailure,
     Versions,
 )
+from idempotent_consumers.app import Entity
+from idempotent_consumers.testing import Message, Request, Tick, verify
+from pydantic import BaseModel
 
 from ..apps import add, bank, body, cloud_event, deposit, queue_app, real_call
 

@@ -5,10 +5,10 @@ from contextlib import suppress
 from unittest.mock import Mock, call
 
 import pytest
+from idempotent_consumers import Effect, LikelyMistake
 from idempotent_consumers.testing import LikelyMistakeWarning, verify
 from pydantic import BaseModel, SecretStr
 
-from idempotent_consumers import Effect, LikelyMistake
 from shared.idempotency.diagnostics.mistakes import current_mistakes
 
 from ..apps import TWO, add, bank, deposit, failure, queue_app, real_call

@@ -3,9 +3,8 @@
 import asyncio
 
 import pytest
-from idempotent_consumers.testing import LikelyMistakeWarning, verify
-
 from idempotent_consumers import Effect, Refused
+from idempotent_consumers.testing import LikelyMistakeWarning, verify
 
 from ..apps import add, bank, body, failure, real_call
 

@@ -9,9 +9,8 @@ from functools import partial
 from uuid import uuid4
 
 import pytest
-from idempotent_consumers.testing import LikelyMistakeWarning, Request, Tick, verify
-
 from idempotent_consumers import Effect, Occurrence
+from idempotent_consumers.testing import LikelyMistakeWarning, Request, Tick, verify
 
 from ..apps import TWO, add, bank, body, deposit, failure, queue_app
 

@@ -1,0 +1,1 @@
+from shared.app.options import *
