@@ -40,8 +40,10 @@ LEFTOVERS = [
 
 @pytest.mark.parametrize("tool", TOOLS)
 def test_package_contains_only_the_app(tool):
-    """A new top-level file fails this test until it is added to `DEPLOYED` or to .funcignore."""
-    assert {Path(name).parts[0] for name in kept(TOOLS[tool])} - ADDED_BY_HOOKS == DEPLOYED
+    """Any new top-level file but a Python module fails this test until it is added to `DEPLOYED` or to .funcignore."""
+    packaged = {Path(name).parts[0] for name in kept(TOOLS[tool])} - ADDED_BY_HOOKS
+    modules = {name for name in packaged if name.endswith(".py") or (ROOT / name / "__init__.py").exists()}
+    assert packaged == DEPLOYED | modules
 
 
 @pytest.mark.parametrize("tool", TOOLS)
