@@ -47,7 +47,8 @@ def _warn_about_unused_declarations(app: IdempotentApp) -> None:
     for each in shop.declarations.consumers.values():
         if each.function_name in DECLARED_IN_FUNCTION_APP and _settings(each) not in used:
             warn_once(
-                "function_app.py and shared/retail/ declare %s differently. The one in function_app.py applies.",
+                "function_app.py and shared/retail/ declare %s differently. The one in function_app.py applies. "
+                "Once the options there are the intended ones, delete its two lines with `released_attributes`.",
                 each.function_name,
             )
 

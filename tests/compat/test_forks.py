@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+import re
 import shutil
 import sys
 
@@ -83,9 +84,10 @@ async def python(folder, *arguments, code=0, **settings):
 
 
 def provisioned(folder):
-    """Return topology.json without the record of the consumers' keys, which the templates do not read."""
+    """Return topology.json without the entries that the templates do not read."""
     content = json.loads((folder / "topology.json").read_text())
-    content.get("deployment", {}).pop("keys", None)
+    for entry in ("keys", "checkRequirements"):
+        content.get("deployment", {}).pop(entry, None)
     return content
 
 
@@ -167,6 +169,27 @@ async def test_edits_that_todays_entry_point_does_not_use_are_reported(fork):
     output = await python(fork, "-c", "import function_app")
     assert "does not use the declarations in shared/consumers.py" in output
     assert "declare place_order differently" in output
+
+
+def delete_lines(file, text):
+    file.write_text("".join(line for line in file.read_text().splitlines(keepends=True) if text not in line))
+
+
+async def test_an_option_in_the_entry_point_applies_and_the_warnings_advice_ends_the_warning(fork):
+    entry_point = fork / "function_app.py"
+    entry_point.write_text(entry_point.read_text().replace("stock.MAX_EVENT_BYTES", "1024"))
+    limit = "from function_app import app; print(app.runtime.consumers['record_movement'].consumer.max_body_bytes)"
+    warning, applied = (await python(fork, "-c", limit)).splitlines()
+    assert applied == "1024"
+
+    delete_lines(entry_point, re.search(r"delete its two lines with `(\w+)`", warning)[1])
+    assert await python(fork, "-c", limit) == "1024\n"
+
+
+async def test_the_released_names_follow_an_app_without_the_other_consumers(fork):
+    delete_lines(fork / "function_app.py", "other_consumers")
+    names = "import function_app as f; print(f.PLACE_ORDER.queue, hasattr(f, 'CUSTOMERS'))"
+    assert await python(fork, "-c", names) == "orders False\n"
 
 
 async def test_a_consumer_that_was_added_to_the_shop_still_runs(fork):

@@ -7,6 +7,7 @@ from typing import Any
 
 import pytest
 
+from function_app import app
 from shared.idempotency import (
     DeduplicationKey,
     Delivery,
@@ -16,10 +17,12 @@ from shared.idempotency import (
     Origin,
     UnitOfWork,
 )
+from shared.retail import orders
 from shared.retail.customers import RegisterCustomer, customer_id_of, register_customer
 from shared.retail.events import CUSTOMER_EVENTS, ORDER_EVENTS
 from shared.retail.orders import PlaceOrder, order_id_of, place_order
 from shared.stores.memory import MemoryStore
+from shared.testing import Harness
 from tests.support import examples
 
 
@@ -147,6 +150,26 @@ async def test_order_is_stored_as_one_document_and_one_per_line() -> None:
     assert documents["1001"]["total"] == "59.97"
     assert documents["1001-line-2"]["total"] == "39.98"
     json.dumps(documents)
+
+
+async def test_a_field_that_is_added_to_the_form_reaches_the_order(monkeypatch) -> None:
+    class FormWithNote(orders.OrderForm):
+        note: str = ""
+
+    class OrderWithNote(FormWithNote, PlaceOrder): ...
+
+    async def return_note(order, work):
+        work.create({"id": order.order_id})
+        return {"orderId": order.order_id, "note": order.note}
+
+    monkeypatch.setattr(orders, "OrderForm", FormWithNote)
+    monkeypatch.setattr(orders, "PlaceOrder", OrderWithNote)
+    monkeypatch.setattr(orders, "place_order", return_note)
+    line = {"sku": "A", "quantity": 1, "unitPrice": 2}
+    form = {"customerId": "c1", "currency": "EUR", "lines": [line], "note": "Ring twice"}
+
+    response = await Harness(app).request("POST", "orders", form)
+    assert json.loads(response.get_body())["note"] == "Ring twice"
 
 
 def test_the_largest_total_is_exact() -> None:
