@@ -1,7 +1,7 @@
-# Deploys the app to Azure when started manually. For a pull request that changes the infrastructure, it only previews
-# the changes. It signs in with OpenID Connect, using an Entra ID federated credential for this repository and stage,
-# so no secret is stored. `azd pipeline config` finds this file by its name and sets the variables.
-# See docs/deploying.md.
+# Tests every change, and deploys the app to Azure when started manually. For a pull request that changes the
+# infrastructure, it also previews the changes. It signs in with OpenID Connect, using an Entra ID federated credential for
+# this repository and stage, so no secret is stored. `azd pipeline config` finds this file by its name and sets the
+# variables. See docs/deploying.md.
 name: azure-dev
 
 on:
@@ -13,23 +13,47 @@ on:
         default: dev
         required: true
   pull_request:
-    paths: [infra/**, azure.yaml, topology.json]
+  push:
+    branches: [main, master]
 
 permissions:
   contents: read
-  id-token: write
-
-# Deployments to the same stage run one at a time, so that they do not overwrite each other. Each pull request has its own
-# concurrency group, because a new run cancels the pending run in its group and a preview must not cancel a deployment.
-concurrency: deploy-${{ inputs.stage || github.ref }}
 
 jobs:
+  test:
+    runs-on: ubuntu-latest
+    timeout-minutes: 30
+    outputs:
+      preview: ${{ steps.changes.outputs.preview }}
+    steps:
+      - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
+        with:
+          fetch-depth: 2 # A pull request is checked out as a merge, whose first parent is the target branch.
+      - uses: actions/setup-python@5fda3b95a4ea91299a34e894583c3862153e4b97 # v7.0.0
+        with:
+          python-version-file: .python-version
+      - run: make check
+      - run: .venv/bin/idempotent-consumers topology --check
+      - name: Look for infrastructure changes
+        id: changes
+        if: github.event_name == 'pull_request'
+        run: git diff --quiet HEAD^ HEAD -- infra azure.yaml topology.json || echo preview=true >> "$GITHUB_OUTPUT"
+
   deploy:
     # A preview must sign in to Azure, so it is skipped for forks and until `azd pipeline config` has created the identity.
-    if: inputs.stage || (vars.AZURE_CLIENT_ID && github.event.pull_request.head.repo.full_name == github.repository)
+    if: >-
+      inputs.stage || (needs.test.outputs.preview && vars.AZURE_CLIENT_ID &&
+      github.event.pull_request.head.repo.full_name == github.repository)
+    needs: test
     runs-on: ubuntu-latest
     timeout-minutes: 60
     environment: ${{ inputs.stage || 'dev' }}
+    # Deployments to the same stage run one at a time, so that they do not overwrite each other. Each pull request has its
+    # own group, because a new run cancels the pending run in its group and a preview must not cancel a deployment.
+    concurrency: deploy-${{ inputs.stage || github.ref }}
+    permissions:
+      contents: read
+      id-token: write
     env:
       AZURE_CLIENT_ID: ${{ vars.AZURE_CLIENT_ID }}
       AZURE_TENANT_ID: ${{ vars.AZURE_TENANT_ID }}

@@ -10,6 +10,8 @@ import subprocess
 import pytest
 import yaml
 
+from tests.distribution.terminal import Terminal
+
 from .tree import INFRA, ROOT, files, text
 
 FILES = files()
@@ -53,8 +55,8 @@ def steps(name):
 
 def test_the_deploy_workflow_uses_oidc_and_passes_every_azd_variable():
     workflow = yaml.safe_load(WORKFLOWS["azure-dev"].read_text())
-    assert workflow["permissions"]["id-token"] == "write"
-    (job,) = workflow["jobs"].values()
+    job = workflow["jobs"]["deploy"]
+    assert job["permissions"]["id-token"] == "write"
     assert job["environment"] == "${{ inputs.stage || 'dev' }}"
     given = (INFRA / "main.parameters.json").read_text()
     automatic = {
@@ -123,6 +125,29 @@ def test_a_new_project_deploys_like_the_sample_on_demand_and_after_its_tests():
     assert [step["run"] for step in test["steps"][-2:]] == ["python -m pytest", "idempotent-consumers topology --check"]
 
 
+def test_the_clone_tests_each_change_before_it_can_sign_in():
+    clone, starter = (yaml.safe_load(WORKFLOWS[name].read_text()) for name in ("azure-dev", "starter"))
+    assert clone[True] == starter[True]  # YAML reads the key `on` as a boolean.
+    assert "id-token" not in clone["permissions"]
+    assert clone["jobs"]["deploy"]["needs"] == "test"
+
+    always = [step["run"] for step in clone["jobs"]["test"]["steps"] if step.keys() == {"run"}]
+    assert always == ["make check", ".venv/bin/idempotent-consumers topology --check"]
+
+
+@pytest.mark.parametrize(
+    ("changed", "output"), [("infra/main.bicep", "preview=true"), ("topology.json", "preview=true"), ("a.py", "")]
+)
+def test_only_a_change_of_the_infrastructure_is_previewed(tmp_path, changed, output):
+    (step,) = [step for step in steps("azure-dev") if step.get("id") == "changes"]
+    commit = "git -c user.name=Test -c user.email=test@example.invalid commit --quiet --allow-empty --message Change"
+    terminal = Terminal(tmp_path, {"PATH": os.environ["PATH"], "GIT_CONFIG_NOSYSTEM": "1", "GITHUB_OUTPUT": "output"})
+    terminal.run(f"git init && {commit} && mkdir infra && touch output {changed} && git add . && {commit}")
+
+    terminal.run(step["run"])
+    assert (tmp_path / "output").read_text().strip() == output
+
+
 def test_a_pull_request_only_previews_and_deployment_needs_a_manual_run():
     for step in steps("azure-dev"):
         command = step.get("run", "")
@@ -134,14 +159,14 @@ def test_a_pull_request_only_previews_and_deployment_needs_a_manual_run():
 
 def test_the_job_is_skipped_for_a_pull_request_that_cannot_sign_in():
     """A pull request cannot sign in to Azure if it comes from a fork, or if the pipeline is not configured yet."""
-    (job,) = yaml.safe_load(WORKFLOWS["azure-dev"].read_text())["jobs"].values()
+    job = yaml.safe_load(WORKFLOWS["azure-dev"].read_text())["jobs"]["deploy"]
     for wanted in ("inputs.stage || (", "vars.AZURE_CLIENT_ID && ", "head.repo.full_name == github.repository"):
         assert wanted in job["if"]
 
 
 def test_a_preview_does_not_cancel_a_queued_deployment():
     """Previews and deployments need separate concurrency groups: GitHub keeps only a group's newest pending run."""
-    group = yaml.safe_load(WORKFLOWS["azure-dev"].read_text())["concurrency"]
+    group = yaml.safe_load(WORKFLOWS["azure-dev"].read_text())["jobs"]["deploy"]["concurrency"]
     assert group == "deploy-${{ inputs.stage || github.ref }}"
 
 
