@@ -226,6 +226,7 @@ DOCUMENTED_FAILURES = {
     ("0cb2e3e3", "test_a_purchase_races_with_a_lower_limit"): (AssertionError, "matches no serial order"),
     ("962061fe", "test_a_purchase_races_with_a_lower_limit"): (AssertionError, "matches no serial order"),
     ("2a3c7a21", "test_a_purchase_races_with_a_lower_limit"): (AssertionError, "matches no serial order"),
+    ("fd0fcb57", "test_a_purchase_races_with_a_lower_limit"): (AssertionError, "matches no serial order"),
 }
 """The tests with which a page demonstrates a bug in its handler, and the errors that it shows for them."""
 

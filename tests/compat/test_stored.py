@@ -18,7 +18,7 @@ from shared.parking.storage_account import KeyedAccount, connect
 from shared.parking.table import TableParkingLot
 from shared.relay.blocks import in_turn
 from tests.cli.conftest import cli, requirements_check  # noqa: F401
-from tests.compat import decorated, publishing_app
+from tests.compat import decorated, publishing_app, steps_app
 from tests.compat.once_app import OnceApp, Output, Receipt, contents, output_values
 from tests.compat.program import (
     BACKLOG,
@@ -57,12 +57,12 @@ async def parked_by(release, consumer):
     return [await rows.opened(kept) async for kept in rows.all() if kept.consumer == consumer]
 
 
-@pytest.fixture(params=["first", "second", "third", "fourth", "fifth", "sixth", "seventh", "eighth"])
+@pytest.fixture(params=["first", "second", "third", "fourth", "fifth", "sixth", "seventh", "eighth", "ninth"])
 def either(request):
     return request.getfixturevalue(request.param)
 
 
-@pytest.fixture(params=["second", "third", "fourth", "fifth", "sixth", "seventh", "eighth"])
+@pytest.fixture(params=["second", "third", "fourth", "fifth", "sixth", "seventh", "eighth", "ninth"])
 def later(request):
     """Run the test with the stored data of each earlier release except the first.
 
@@ -71,29 +71,34 @@ def later(request):
     return request.getfixturevalue(request.param)
 
 
-@pytest.fixture(params=["third", "fourth", "fifth", "sixth", "seventh", "eighth"])
+@pytest.fixture(params=["third", "fourth", "fifth", "sixth", "seventh", "eighth", "ninth"])
 def recent(request):
     """Run the test with the stored data of each release that has decorators."""
     return request.getfixturevalue(request.param)
 
 
-@pytest.fixture(params=["fourth", "fifth", "sixth", "seventh", "eighth"])
+@pytest.fixture(params=["fourth", "fifth", "sixth", "seventh", "eighth", "ninth"])
 def since_0_3(request):
     return request.getfixturevalue(request.param)
 
 
-@pytest.fixture(params=["fifth", "sixth", "seventh", "eighth"])
+@pytest.fixture(params=["fifth", "sixth", "seventh", "eighth", "ninth"])
 def since_0_4(request):
     return request.getfixturevalue(request.param)
 
 
-@pytest.fixture(params=["sixth", "seventh", "eighth"])
+@pytest.fixture(params=["sixth", "seventh", "eighth", "ninth"])
 def since_0_5(request):
     return request.getfixturevalue(request.param)
 
 
-@pytest.fixture(params=["seventh", "eighth"])
+@pytest.fixture(params=["seventh", "eighth", "ninth"])
 def since_0_6(request):
+    return request.getfixturevalue(request.param)
+
+
+@pytest.fixture(params=["eighth", "ninth"])
+def since_0_7(request):
     return request.getfixturevalue(request.param)
 
 
@@ -101,11 +106,11 @@ def since_0_6(request):
 def command(cli, monkeypatch):  # noqa: F811
     """Provide a function that runs a command on a release's data, and returns its JSON output."""
 
-    async def run_command(release, *arguments):
+    async def run_command(release, *arguments, expected_code=0):
         for name, value in release.settings.items():
             monkeypatch.setenv(name, value)
         exit_code, output = await asyncio.to_thread(cli, *arguments)
-        assert exit_code == 0, output
+        assert exit_code == expected_code, output
         return output
 
     return run_command
@@ -419,8 +424,8 @@ async def test_a_once_key_remembers_which_values_were_not_recorded(since_0_4, mo
 
 
 @pytest.mark.parametrize("kind", output_values(""))
-async def test_a_once_key_gives_a_copy_each_kind_of_output(eighth, monkeypatch, kind):
-    monkeypatch.setenv("AzureWebJobsStorage", eighth.settings["AzureWebJobsStorage"])
+async def test_a_once_key_gives_a_copy_each_kind_of_output(since_0_7, monkeypatch, kind):
+    monkeypatch.setenv("AzureWebJobsStorage", since_0_7.settings["AzureWebJobsStorage"])
     output = Output()
     returned = await OnceApp("processed again").forward({"id": kind}, output)
 
@@ -484,8 +489,8 @@ async def test_a_copy_takes_the_place_of_only_the_message_without_an_id_that_it_
     assert list(map(word, outcomes)) == ["Blocked", "Processed", "Processed", "Processed"]
 
 
-async def test_a_session_drops_only_the_copies_of_a_message_that_was_given_up(eighth):
-    session = eighth.program.ordered(name="given-up")
+async def test_a_session_drops_only_the_copies_of_a_message_that_was_given_up(since_0_7):
+    session = since_0_7.program.ordered(name="given-up")
     queued_copy = await deliver(session, "first", enqueued_at=START - timedelta(seconds=1))
     resubmitted_copy = await deliver(session, "first", properties={"idempotency.resubmittedTo": "given-up"})
     assert word(queued_copy) == "Stale"
@@ -497,3 +502,36 @@ async def test_a_session_drops_only_the_copies_of_a_message_that_was_given_up(ei
 
     sent_later = await deliver(session, "first", enqueued_at=START + timedelta(seconds=1))
     assert word(sent_later) == "Processed"
+
+
+async def send_steps(release, *steps, app=steps_app.app):
+    async with aclosing(Runtime(app, release.settings)) as runtime:
+        return list(map(word, await steps_app.send(runtime, *steps)))
+
+
+async def test_a_session_with_one_message_id_recognises_a_correction_by_its_likely_key(ninth):
+    correction = steps_app.step("corrected", "paid")
+    successor = steps_app.step("corrected", "shipped")
+    assert await send_steps(ninth, successor, correction, successor) == ["Blocked", "Processed", "Processed"]
+
+
+async def test_a_session_with_one_message_id_recognises_a_copy_by_its_content_after_the_identity_changed(ninth):
+    app = steps_app.create_app(steps_app.LenientStep, identity=("order", "name"))
+    copy = steps_app.step("redeployed", "paid", steps_app.INVALID)
+    successor = steps_app.step("redeployed", "shipped")
+    assert await send_steps(ninth, successor, copy, successor, app=app) == ["Blocked", "Processed", "Processed"]
+
+
+async def test_an_edited_copy_takes_the_place_of_only_the_message_with_a_shared_id_that_it_names(ninth):
+    replaces_first, replaces_second = ninth.sent["replacesShared"]
+    first = steps_app.step("edited", "paid in cash", properties=replaces_first)
+    second = steps_app.step("edited", "collected", properties=replaces_second)
+    outcomes = await send_steps(ninth, second, first, second, steps_app.step("edited", "closed"))
+    assert outcomes == ["Blocked", "Processed", "Processed", "Processed"]
+
+
+async def test_explain_shows_when_a_sent_message_is_due(ninth, command):
+    # No broker runs, so the command also reports that it could not search the dead letters.
+    history = await command(ninth, "explain", "scheduled", "--app", "tests.compat.steps_app:app", expected_code=3)
+    (published,) = [event for event in history["events"] if event["sends"]]
+    assert published["summary"].endswith(", sent, due 2026-02-04 10:00:00.000 UTC")

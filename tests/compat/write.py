@@ -10,7 +10,7 @@ from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from types import SimpleNamespace
-from unittest.mock import patch
+from unittest.mock import AsyncMock, patch
 
 from program import (
     BACKLOG,
@@ -42,6 +42,7 @@ SINCE_0_4 = Path("shared/operations/environment").is_dir()
 SINCE_0_5 = Path("shared/operations/platforms.py").is_file()
 SINCE_0_6 = Path("shared/idempotency/ordering/backlog.py").is_file()
 SINCE_0_7 = Path("shared/app/once/resubmitted.py").is_file()
+SINCE_0_8 = Path("shared/app/invocation_id.py").is_file()
 REPLAY = """
 import runpy, sys
 from contextlib import suppress
@@ -83,6 +84,8 @@ async def write(folder):
         notes = {"effectKeys": await write_effects(program), "resubmitted": resubmitted, "rejected": rejected}
         if SINCE_0_6:
             notes["replacesUnnamed"] = await write_blocked_sessions(program)
+        if SINCE_0_8:
+            notes["replacesShared"] = await write_shared_ids()
         (folder / "sent.json").write_text(json.dumps(notes, indent=1))
         await write_documents(program)
     if has_decorators:
@@ -107,6 +110,8 @@ async def write(folder):
     if SINCE_0_7:
         await write_given_up_message(program)
         await write_once_outputs()
+    if SINCE_0_8:
+        await write_scheduled_message(program)
     await lot.close()
     await app.close()
 
@@ -325,6 +330,33 @@ async def write_once_outputs():
     with patch.object(lib.SystemClock, "now", return_value=START):
         for kind in output_values("recorded"):
             assert await once.forward({"id": kind}, Output())
+
+
+async def write_shared_ids():
+    """Block three sessions. Return the properties that the release's commands give to edited copies in the last one."""
+    from steps_app import INVALID, app, send, step
+
+    from shared.app import Runtime
+    from shared.idempotency.ordering.missing import replacing
+    from shared.operations.failed_messages.resubmission import entry_of
+
+    edited = [step("edited", "paid", INVALID), step("edited", "shipped")]
+    async with aclosing(Runtime(app, os.environ)) as runtime:
+        outcomes = await send(runtime, step("corrected", "paid", INVALID), step("redeployed", "paid", INVALID), *edited)
+        assert list(map(word, outcomes)) == ["Malformed", "Malformed", "Malformed", "Blocked"]
+        return [replacing(entry_of(runtime.consumers["steps"].consumer, original)) for original in edited]
+
+
+async def write_scheduled_message(program):
+    from steps_app import app, send, step
+
+    from shared.app import Adapters, Runtime
+
+    sender = SimpleNamespace(send=AsyncMock(side_effect=list), close=AsyncMock())
+    async with aclosing(Runtime(app, os.environ, Adapters(clock=StoppedClock(), sender=lambda _: sender))) as runtime:
+        assert await send(runtime, step("scheduled", "invoiced")) == [lib.Processed(None)]
+        await runtime.relays["orders"].relay(await program.unsent("scheduled"))
+    assert not await program.unsent("scheduled")
 
 
 def write_journal(folder):
