@@ -2,9 +2,10 @@
 
 import argparse
 import asyncio
+import errno
 import sys
 
-from .. import platforms
+from .. import exit_codes, platforms
 from .service import IN_MEMORY, Cosmos
 
 DEFAULT_PORT = 8081  # the port of Microsoft's emulator
@@ -13,7 +14,7 @@ NO_TOPOLOGY = ""
 
 
 def main() -> int:
-    """Serve until told to stop. Returns the exit code: 1 when it cannot start."""
+    """Serve until told to stop. Returns the exit code, which is not 0 when it cannot start."""
     parser = argparse.ArgumentParser(prog="python -m local.cosmos", description=__doc__)
     parser.add_argument("--port", type=int, default=DEFAULT_PORT, help="port on 127.0.0.1; 0 picks a free one")
     parser.add_argument("--db", default=IN_MEMORY, metavar="FILE", help="SQLite file; without it, data lives in memory")
@@ -29,7 +30,7 @@ def main() -> int:
         asyncio.run(_serve(options))
     except (OSError, ValueError) as error:
         print(f"cosmos cannot start: {error}", file=sys.stderr)
-        return 1
+        return exit_codes.PORT_TAKEN if isinstance(error, OSError) and error.errno == errno.EADDRINUSE else 1
     return 0
 
 

@@ -18,3 +18,11 @@ def debug_port(wanted: int) -> int:
             f"The debugger's port {wanted} is in use, probably by another `dev --debug` or by `func start`. "
             "Stop that program, or add --free-ports."
         ) from error
+
+
+def same_or_free_port(earlier: int) -> int:
+    """Return the earlier port, unless the system has given it to another socket during a reload."""
+    try:
+        return debug_port(earlier)
+    except HostError:
+        return debug_port(0)

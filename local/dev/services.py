@@ -21,7 +21,7 @@ from ..stack.channel import CONTROL_SECONDS
 from ..stack.cosmos import start_cosmos
 from ..stack.event_hubs import start_event_hubs
 from ..stack.following import show
-from ..stack.launcher import Launcher
+from ..stack.launcher import Launcher, restart_on_port
 from ..stack.monitor import start_monitor
 from ..stack.service_bus import start_service_bus
 from .entities import STORAGE_QUEUE, Entity, extended
@@ -136,9 +136,11 @@ class Services:
         if plan.topology == self._database_topology:
             return
         before = self._running.get("cosmos")
-        port = (before and urlsplit(before.channel.base).port) or self._ports.cosmos
+        earlier_port = urlsplit(before.channel.base).port if before else None
         self._database_topology = None
         await self._launcher.stop("cosmos")
         file = self._data / "cosmos.sqlite"
-        self._running["cosmos"] = await start_cosmos(self._launcher, port, self._topology_file, file)
+        self._running["cosmos"] = await restart_on_port(
+            lambda port: start_cosmos(self._launcher, port, self._topology_file, file), earlier_port, self._ports.cosmos
+        )
         self._database_topology = plan.topology

@@ -2,12 +2,13 @@
 
 import argparse
 import asyncio
+import errno
 import gc
 import logging
 import sys
 from pathlib import Path
 
-from .. import platforms
+from .. import exit_codes, platforms
 from . import interactive
 from .errors import HostError
 from .host import FunctionsHost
@@ -35,6 +36,11 @@ def main() -> int:
     except HostError as error:
         print(f"host: {error}", file=sys.stderr)
         return CANNOT_RUN
+    except OSError as error:
+        if error.errno != errno.EADDRINUSE:
+            raise
+        print(f"host: {error}", file=sys.stderr)
+        return exit_codes.PORT_TAKEN
 
 
 async def _run(arguments: argparse.Namespace) -> int:

@@ -2,15 +2,15 @@
 
 import socket
 import sys
-from collections.abc import Callable, Mapping, Sequence
-from contextlib import AsyncExitStack
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from contextlib import AsyncExitStack, suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 
 import aiohttp
 
 from .channel import Channel
-from .part import Command, Part, PartFailed
+from .part import Command, Part, PortTaken
 
 PACKAGE = __name__.removesuffix(".stack.launcher")
 """`local` in a checkout, `idempotent_consumers.local` when installed."""
@@ -75,11 +75,22 @@ def module(name: str, *arguments: str) -> tuple[str, ...]:
     return (sys.executable, "-m", name, *arguments)
 
 
+async def restart_on_port[T](start: Callable[[int], Awaitable[T]], earlier: int | None, configured: int) -> T:
+    """Start a part on its earlier port if it can, and otherwise on the configured one, which is 0 for any free port.
+
+    While a part is stopped, the system can give its port to any other socket, even to one of the part's successor.
+    """
+    if earlier:
+        with suppress(PortTaken):
+            return await start(earlier)
+    return await start(configured)
+
+
 def _require_free(port: int, part: str) -> None:
     try:
         socket.create_server(("127.0.0.1", port)).close()  # a port that only lingers from a past run is free
     except OSError as error:
-        raise PartFailed(
+        raise PortTaken(
             f"{part} needs port {port}, and another program has it. Stop that program, or use other ports:"
             " --free-ports (with make: FREE_PORTS=1)."
         ) from error

@@ -11,7 +11,7 @@ from io import BufferedWriter
 from pathlib import Path
 from typing import Self
 
-from .. import platforms
+from .. import exit_codes, platforms
 from .isolation import isolated
 
 GUARD = Path(__file__).with_name("guard.py")
@@ -32,6 +32,10 @@ QUOTED_LINES = 15
 
 class PartFailed(Exception):
     """A part did not start, or ended by itself; the message quotes its last output lines."""
+
+
+class PortTaken(PartFailed):
+    """A part did not start, because another socket has its port."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -89,6 +93,8 @@ class Part:
                     ended = self._process.returncode is not None  # asked before the look, so that last words are heard
                     if match := self._announcement.search(self._output()):
                         return match
+                    if self._process.returncode == exit_codes.PORT_TAKEN:
+                        raise self.failure("found its port taken", PortTaken)
                     if ended:
                         raise self.failure(f"ended with exit code {self._process.returncode} instead of starting")
                     await asyncio.sleep(POLL_SECONDS)
@@ -104,14 +110,17 @@ class Part:
         """End the part and all it started. Does nothing when it has ended already."""
         if self._process.stdin is not None:
             self._process.stdin.close()
-        async with asyncio.timeout(STOP_SECONDS):
-            await self._process.wait()
+        try:
+            async with asyncio.timeout(STOP_SECONDS):
+                await self._process.wait()
+        except TimeoutError as error:
+            raise self.failure(f"did not stop within {STOP_SECONDS:.0f} s") from error
 
-    def failure(self, what: str) -> PartFailed:
+    def failure(self, what: str, kind: type[PartFailed] = PartFailed) -> PartFailed:
         """The error that says what went wrong and quotes the part's last words."""
         lines = self._output().splitlines()[-QUOTED_LINES:] or ["(it printed nothing)"]
         quoted = "\n".join(f"  | {line}" for line in lines)
-        return PartFailed(f"{self.name} {what}. Its last output ({self.log}):\n{quoted}")
+        return kind(f"{self.name} {what}. Its last output ({self.log}):\n{quoted}")
 
     def _output(self) -> str:
         return self.log.read_text(encoding="utf-8", errors="replace")

@@ -3,12 +3,20 @@
 import html
 import json
 import re
+import socket
 import time
 import urllib.request
-from contextlib import contextmanager
+from contextlib import AsyncExitStack, ExitStack, contextmanager, suppress
 from urllib.error import HTTPError
-from urllib.parse import urlencode
+from urllib.parse import urlencode, urlsplit
 
+import aiohttp
+
+from local.dev.azurite import azurite_program
+from local.dev.plan import Plan
+from local.dev.services import Services
+from local.stack import FREE
+from local.stack.launcher import Launcher
 from shared.operations.environment.settings_file import read_object
 from shared.operations.environment.target import DEV_SETTINGS
 from tests.support.dev import ROOT, TIMEOUT_SECONDS, running_dev
@@ -70,11 +78,11 @@ app.register_functions(blueprint)
 
 
 @contextmanager
-def running(tmp_path, source, level):
+def running(tmp_path, source, level, *options):
     (folder := tmp_path / "app").mkdir()
     (folder / "function_app.py").write_text(source)
     (folder / "host.json").write_text((ROOT / "host.json").read_text())
-    with running_dev(folder, "--log-level", level, log=tmp_path / "dev.log") as dev:
+    with running_dev(folder, "--log-level", level, *options, log=tmp_path / "dev.log") as dev:
         yield folder, dev
 
 
@@ -189,3 +197,55 @@ def test_an_app_with_only_a_once_function_at_the_warning_level(tmp_path):
         output = dev.log.read_text()
         assert output.count("ERROR mail: identity= raised an exception: KeyError: 'id' (function_app.py") == 1
         assert output.count(", in <lambda>") == 1
+
+
+def take(port, sockets):
+    with suppress(OSError):  # Another process was quicker.
+        sockets.enter_context(socket.create_server(("127.0.0.1", port)))
+
+
+def test_a_reload_replaces_the_free_ports_that_were_taken_meanwhile(tmp_path):
+    def ports_in(banner):
+        return {name: int(port) for name, port in re.findall(r"(HTTP|Debugger) +\S+:(\d+)", banner)}
+
+    with running(tmp_path, APP, "info", "--debug") as (folder, dev), ExitStack() as sockets:
+        before = ports_in(dev.until("Ready"))
+        (folder / "function_app.py").write_text("(")
+        dev.until("save again")
+        for port in before.values():
+            take(port, sockets)
+
+        (folder / "function_app.py").write_text(APP)
+        after = ports_in(dev.until("Ready|save again"))
+        assert after.keys() == {"HTTP", "Debugger"}
+        assert status_of(f"http://127.0.0.1:{after['HTTP']}/api/plain?name=a") == 200
+        assert urlsplit(read_object(folder / DEV_SETTINGS)["appurl"]).port == after["HTTP"]
+
+
+async def test_a_restarted_database_replaces_a_free_port_that_was_taken(tmp_path):
+    async def provide(database):
+        settings = await services.provide(Plan({"database": database, "containers": {}}, {"cosmos": "Db"}, [], []), [])
+        return int(re.search(r":(\d+)/", settings["Db"])[1])
+
+    async with aiohttp.ClientSession() as session, AsyncExitStack() as exits:
+        launcher = Launcher(exits, session, tmp_path)
+        services = Services(launcher, FREE, tmp_path, await azurite_program())
+        port = await provide("first")
+        await launcher.stop("cosmos")
+        take(port, exits)
+        assert await provide("second") != port
+
+
+def test_an_exception_without_text_is_named(tmp_path, monkeypatch):
+    def time_out(serving):
+        serving.close()
+        raise TimeoutError
+
+    monkeypatch.setattr("local.dev.server.run_until_signal", time_out)
+    monkeypatch.setattr("local.platforms.lead_group", lambda: None)
+    for name in ("function_app.py", "host.json"):
+        (tmp_path / name).touch()
+
+    result = run_in(tmp_path, "dev", "--no-host")
+    assert result.code == 1
+    assert "TimeoutError" in result.err

@@ -12,7 +12,8 @@ import pytest
 
 from local.stack import PartFailed
 from local.stack import part as part_module
-from local.stack.launcher import Launcher
+from local.stack.launcher import Launcher, module, restart_on_port
+from local.stack.part import PortTaken
 
 SAYS_READY = "print('ready on', 4711, flush=True); import time; time.sleep(600)"
 
@@ -76,3 +77,38 @@ async def test_a_part_that_ends_later_is_noticed(tmp_path: Path) -> None:
         await launcher.launch("clock", python(program), "ready", [])
         async with asyncio.timeout(20):
             assert "ended by itself with exit code 4" in str(await launcher.parts[0].ended())
+
+
+@pytest.mark.parametrize("name", ["host", "cosmos"])
+async def test_a_port_that_is_taken_after_the_launchers_check_is_recognised(tmp_path, name):
+    options = ["--no-settings-file"] if name == "host" else []
+    with socket.create_server(("127.0.0.1", 0)) as other:
+        command = module(f"local.{name}", "--port", str(other.getsockname()[1]), *options)
+        async with launching(tmp_path) as launcher:
+            with pytest.raises(PortTaken):
+                await launcher.launch(name, command, "ready http", [])
+
+
+@pytest.mark.parametrize(
+    ("failure", "configured", "expected"),
+    [(PortTaken, 0, [4711, 0]), (PortTaken, 4711, [4711, 4711]), (PartFailed, 0, [4711])],
+)
+async def test_a_part_moves_only_from_a_free_port_that_was_taken(failure, configured, expected):
+    tried = []
+
+    async def start(port):
+        tried.append(port)
+        raise failure("address already in use")
+
+    with pytest.raises(failure):
+        await restart_on_port(start, 4711, configured)
+    assert tried == expected
+
+
+async def test_a_part_that_does_not_stop_is_named(tmp_path, monkeypatch):
+    async with launching(tmp_path) as launcher:
+        await launcher.launch("clock", python(SAYS_READY), "ready", [])
+        with monkeypatch.context() as patch:
+            patch.setattr(part_module, "STOP_SECONDS", 0)
+            with pytest.raises(PartFailed, match="clock did not stop"):
+                await launcher.stop("clock")
