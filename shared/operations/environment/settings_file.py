@@ -38,7 +38,10 @@ def read_settings(path: Path) -> dict[str, str]:
     """Read the app settings from a file's `Values`. Numbers and booleans become strings, and nulls are omitted."""
     content = read_object(path)
     if str(content.get("isencrypted")).lower() == "true":
-        raise InvalidRequest(f"{path} is encrypted. Run `func settings decrypt` first.")
+        advice = "Run `func settings decrypt` first."
+        if path.name == "local.settings.json":  # A plain `func start` creates an encrypted file if there is none.
+            advice += " If it has no settings of yours, delete it instead: the app runs locally without that file."
+        raise InvalidRequest(f"{path} is encrypted. {advice}")
     if not isinstance(values := content.get("values"), dict):
         raise InvalidRequest(f'{path} has no "Values" object. Use the format of local.settings.json.')
     return {name: _string(path, name, value) for name, value in values.items() if name and value is not None}

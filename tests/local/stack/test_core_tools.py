@@ -2,6 +2,7 @@
 
 import json
 import os
+import re
 import subprocess
 import sys
 from pathlib import Path
@@ -27,6 +28,8 @@ CLOUD = {
     "Archive__blobServiceUri": "https://prod.invalid",
     "Reports": "AccountEndpoint=https://localhost.prod.invalid/;AccountKey=a2V5",
 }
+PROXY = "http://proxy.invalid"
+LOOPBACK = "127.0.0.1,localhost"
 RECORDING_FUNC = (
     '#!/bin/sh\n{ env; cat local.settings.json function_app.py; command -v python; } > "$RECORD"\necho "func $1"\n'
 )
@@ -139,6 +142,48 @@ def test_the_command_for_powershell_runs_func_locally_with_this_python(app, reco
     assert all(expected in seen for expected in ("sb://localhost:", '"Colour": "green"', "# the app"))
 
 
+@pytest.mark.parametrize("shell", ["sh", "powershell", "make func"])
+@pytest.mark.parametrize(
+    ("variables", "lower", "upper"),
+    [
+        ({"https_proxy": PROXY}, LOOPBACK, LOOPBACK),
+        ({"HTTP_PROXY": PROXY, "NO_PROXY": "*.corp, it's $x"}, *[f"*.corp, it's $x,{LOOPBACK}"] * 2),
+        ({"Http_Proxy": PROXY, "no_proxy": ".corp", "NO_PROXY": "127.0.0.1"}, f".corp,{LOOPBACK}", LOOPBACK),
+        ({"http_proxy": PROXY, "no_proxy": "*"}, "*", None),
+        ({}, None, None),
+    ],
+)
+def test_func_bypasses_the_proxy_only_for_loopback_and_the_users_hosts(
+    app, record, tmp_path, monkeypatch, request, shell, variables, lower, upper
+):
+    for name in [name for name in os.environ if name.lower().endswith("_proxy")]:
+        monkeypatch.delenv(name)
+    for name, value in variables.items():
+        monkeypatch.setenv(name, value)
+
+    with prepared(app, LOCAL, tmp_path) as tools:
+        if shell == "powershell":
+            request.getfixturevalue("windows")
+            powershell(tmp_path, tools.shell_command())
+        else:
+            command = ["sh", "-c", tools.shell_command()] if shell == "sh" else tools.command(0).arguments
+            subprocess.run(command, cwd=tools.folder, check=True, timeout=60)  # noqa: S603
+
+    seen = dict(re.findall(r"(?im)^(\w+_proxy)=(.*)", record.read_text()))
+    expected = variables | {"no_proxy": lower, "NO_PROXY": upper}
+    assert seen == {name: value for name, value in expected.items() if value}
+
+
+def test_a_refresh_changes_the_link_that_func_watches_and_not_the_file_that_dev_watches(app, record, tmp_path):
+    with prepared(app, LOCAL, tmp_path) as tools:
+        link = tools.folder / "function_app.py"
+        os.utime(link, (0, 0))
+        os.utime(link, (0, 0), follow_symlinks=False)
+        tools.refresh()
+        assert link.lstat().st_mtime > 0
+        assert link.stat().st_mtime == 0
+
+
 def test_without_links_the_app_is_copied_again_but_never_its_settings(app, record, tmp_path, windows):
     for name in ("handlers/orders.py", ".git/HEAD", "env/pyvenv.cfg"):
         (app / name).parent.mkdir()
@@ -159,8 +204,19 @@ def make_func(app):
 
 
 def test_make_func_runs_func_locally_and_shows_its_output(app, record):
-    assert "func start" in make_func(app).stdout
+    output = make_func(app).stdout
+    assert "func start" in output
+    assert "will not reload" in output
     assert_ran_locally(record)
+
+
+def test_make_func_runs_after_an_encrypted_settings_file_is_deleted_as_advised(app, record):
+    (app / "local.settings.json").write_text('{"IsEncrypted": true, "Values": {}}')
+    assert "delete it instead" in make_func(app).stderr
+
+    (app / "local.settings.json").unlink()
+    assert "will not reload" not in make_func(app).stdout
+    assert "sb://localhost:" in record.read_text()
 
 
 def test_make_func_says_how_to_install_core_tools(app, monkeypatch):
