@@ -8,6 +8,7 @@ import logging
 import os
 import sys
 from contextlib import redirect_stdout
+from importlib.machinery import PathFinder
 from pathlib import Path
 from typing import Any
 
@@ -18,6 +19,7 @@ from ..app.checks.routes_and_schedules import host_problems
 from ..app.configuration.names import name_settings, resolved_topology
 from ..app.wiring.discovery import connect_once, unseen_trigger_warnings
 from ..operations.errors import InvalidRequest
+from ..operations.project.clone import is_clone
 from ..operations.project.key_changes import compare_keys
 from .dev_functions import declaring, plain_function_plan
 from .invocation import Invocation
@@ -55,7 +57,22 @@ def _plan_for_core_tools(program: str) -> dict[str, Any]:
             app.get_functions()
         except Exception as error:  # noqa: BLE001 - the services can still start, and Core Tools decides
             logged.lines.append(f"The app's functions cannot be indexed: {error}")
+    if installed := _second_copy(Path.cwd()):
+        logged.lines.append(
+            f"func would load a second copy of the library from {installed}, with which `Refused` rejects nothing. "
+            "Uninstall that copy. If it is outside the clone, you can instead use `make func` or "
+            "`.venv/bin/idempotent-consumers dev --no-host`."
+        )
     return plan | {"warnings": list(dict.fromkeys([*plan["warnings"], *logged.lines]))}
+
+
+def _second_copy(folder: Path) -> Path | None:
+    """Return the installed package that a clone would import, because Microsoft's worker searches its folder last."""
+    if not is_clone(folder) or "idempotent_consumers" not in sys.modules:
+        return None
+    searched_first = [entry for entry in sys.path if not is_clone(Path(entry))]
+    found = PathFinder.find_spec("idempotent_consumers", searched_first)
+    return Path(found.origin).parent if found and found.origin else None
 
 
 def _plan(loaded: object, program: str) -> dict[str, Any]:

@@ -5,6 +5,7 @@ import os
 import re
 import shutil
 import subprocess
+import sys
 
 import pytest
 
@@ -90,3 +91,28 @@ def test_func_gets_a_value_that_only_the_terminal_of_dev_has(clone, paste, monke
     with running_dev(clone, "--no-host") as dev:
         assert paste(dev.until("Ready")) == (OWN_URL, None)
         assert (clone / "local.settings.json").stat().st_mode & 0o077 == 0
+
+
+@pytest.mark.parametrize(
+    ("imported", "is_installed", "is_clone", "warns"),
+    [
+        ("idempotent_consumers", True, True, True),
+        ("idempotent_consumers", False, True, False),
+        ("idempotent_consumers", True, False, False),
+        ("shared", True, True, False),
+    ],
+)
+def test_a_second_copy_that_func_would_load_is_named(clone, tmp_path, imported, is_installed, is_clone, warns):
+    installed = tmp_path / "site-packages/idempotent_consumers"
+    if is_installed:
+        shutil.copytree(clone / "shared", installed)
+    folder = clone if is_clone else tmp_path
+    (folder / "function_app.py").write_text(f"import {imported}, azure.functions as func\napp = func.FunctionApp()")
+
+    library = "shared" if is_clone else "idempotent_consumers"
+    command = [sys.executable, "-m", f"{library}.cli.dev_plan", "idempotent-consumers", "--no-host"]
+    environment = os.environ | {"PYTHONPATH": str(installed.parent)}
+    plan = subprocess.check_output(command, cwd=folder, env=environment, timeout=TIMEOUT_SECONDS)  # noqa: S603
+
+    named = re.findall(r"second copy of the library from (.+?),", str(json.loads(plan)["warnings"]))
+    assert named == ([str(installed)] if warns else [])
