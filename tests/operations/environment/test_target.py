@@ -10,8 +10,9 @@ import pytest
 from shared.cli.invocation import Invocation
 from shared.cli.output import Output
 from shared.operations.environment.settings_file import read_settings
-from shared.operations.environment.target import DEV_SETTINGS, Target, find_target
+from shared.operations.environment.target import DEV_SETTINGS, STACK_SETTINGS, Target, find_target
 from shared.operations.errors import InvalidRequest
+from tests.support.terminal import run_in
 
 SHELL = {"Bus__fullyQualifiedNamespace": "shell.example"}
 
@@ -32,11 +33,33 @@ def test_each_source_completely_replaces_those_with_lower_precedence(tmp_path):
         write(tmp_path / ".azure" / name / "settings.json", name)
     (tmp_path / ".azure/config.json").write_text('{"defaultEnvironment": "test"}')
     assert (chosen(), chosen({"AZURE_ENV_NAME": "prod"})) == (["test"], ["prod"])
+    write(tmp_path / STACK_SETTINGS, "stack", Pid=os.getpid())
+    assert chosen() == ["stack"]
     write(tmp_path / DEV_SETTINGS, "dev", Pid=os.getpid())
     assert (chosen(), chosen(file=write(tmp_path / "given.json", "given"))) == (["dev"], ["given"])
     with subprocess.Popen([sys.executable, "-S", "-c", ""]) as ended:
         write(tmp_path / DEV_SETTINGS, "dev", Pid=ended.pid)
+        write(tmp_path / STACK_SETTINGS, "stack", Pid=ended.pid)
     assert chosen() == ["test"]
+
+
+@pytest.mark.parametrize(
+    ("file", "variables", "chosen_by_ops"),
+    [
+        (None, {}, "stack"),
+        (None, {"CosmosConnection": "other"}, "other"),
+        ("local.settings.json", {}, "other"),
+        (".azure/prod/settings.json", {"AZURE_ENV_NAME": "prod"}, "other"),
+    ],
+)
+def test_ops_uses_make_up_only_without_other_settings(tmp_path, file, variables, chosen_by_ops):
+    (tmp_path / "function_app.py").write_text("import os; raise ValueError(os.environ['CosmosConnection'])")
+    write(tmp_path / STACK_SETTINGS, "stack", Pid=os.getpid())
+    if file:
+        write(tmp_path / file, "other")
+
+    assert "ValueError: stack" in run_in(tmp_path, "status", settings=variables).err
+    assert f"ValueError: {chosen_by_ops}" in run_in(tmp_path, "status", settings=variables, module="ops").err
 
 
 def test_an_unprovisioned_environment_does_not_fall_back_to_another(tmp_path):
@@ -97,9 +120,10 @@ def test_an_escaped_surrogate_pair_is_one_character(tmp_path):
     assert read_settings(write(tmp_path / "file", "🔧")) == {"CosmosConnection": "🔧"}
 
 
-def test_a_command_suggested_for_dev_cannot_reach_a_deployed_environment(tmp_path, monkeypatch):
+@pytest.mark.parametrize("file", [DEV_SETTINGS, STACK_SETTINGS])
+def test_a_command_suggested_for_dev_cannot_reach_a_deployed_environment(tmp_path, monkeypatch, file):
     monkeypatch.chdir(tmp_path)
-    dev = write(tmp_path / DEV_SETTINGS, "dev", Pid=os.getpid())
+    dev = write(tmp_path / file, "dev", Pid=os.getpid())
     assert Invocation("cli", Output()).command_line(["status"]) == "cli status"
     write(tmp_path / ".azure/prod/settings.json", "prod")
     assert Invocation("cli", Output()).command_line(["status"]) == f"cli --settings {dev} status"
