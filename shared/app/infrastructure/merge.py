@@ -26,13 +26,15 @@ class TopologyMerge:
     def __init__(self, configured: Topology, database: str | None) -> None:
         self._content = configured.to_json()
         self.added: list[str] = []
+        # The file cannot be written anew if only it names the database.
+        self._start_over = _START_OVER if database or not configured.database else ""
         _set(self._content, "database", database, "the app")
 
     def container(self, declared: Container, indexed: Iterable[str]) -> None:
         kind = "table" if isinstance(declared, Table) else "container"
         label = f"{kind} {declared.name!r}"
         container = self._entry(self._content, f"{kind}s", declared.name, label)
-        _set(container, "partitionKeyPath", declared.partition_key, label, _START_OVER)
+        _set(container, "partitionKeyPath", declared.partition_key, label, self._start_over)
         for path in indexed:
             self._include(container, "indexedPaths", path, f"index path {path} of {label}")
 
