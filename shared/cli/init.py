@@ -13,19 +13,32 @@ from ..app.wiring.discovery import connect_once
 from ..operations import platforms
 from ..operations.errors import InvalidRequest
 from ..operations.project import scaffold
+from ..operations.project.clone import is_clone
 from ..operations.project.launch_configuration import LAUNCH_FILE, has_configuration, launch_file, launch_step
 from ..operations.project.refresh import origin_file, refresh_templates, template_warnings
 from ..operations.project.requirements_file import unlisted_dependencies
 from ..operations.project.scaffold import APP_FILE, WORKFLOW, write_missing
 from ..operations.project.topology_file import FILE_NAME, plan_update
-from ..operations.project.versions import CONSTRAINTS, changed_pins, constraints, library_problem, pin_warnings
-from ..operations.text import shell_words
+from ..operations.project.versions import (
+    CONSTRAINTS,
+    changed_pins,
+    constraints,
+    library_problem,
+    pin_warnings,
+    second_copy_warnings,
+    unmet_requirements,
+)
+from ..operations.text import first_names, shell_words
 from .dev_functions import declaring
 from .invocation import Invocation, common_options
 
 _USE_THE_LIBRARY = (
     f"In {APP_FILE}, import IdempotentApp from idempotent_consumers.app and use IdempotentApp(strict=True) in place of"
     " func.FunctionApp(). Then add @app.once(NAME, identity=...) to each function that must not run twice."
+)
+_MERGE = (
+    "This clone deploys its own shared/ and infra/. To upgrade them, merge the new version with git;"
+    " see docs/upgrading.md#upgrade-a-clone."
 )
 
 
@@ -56,7 +69,8 @@ class _Result:
 @click.option(
     "--refresh",
     is_flag=True,
-    help="After an upgrade, pin the installed versions and update infra/. A template that you edited is kept.",
+    help="After an upgrade, pin the installed versions and update infra/. A template that you edited is kept. "
+    "In a clone, update only the pins.",
 )
 @common_options
 @click.pass_obj
@@ -67,6 +81,10 @@ def command(
 
     In an existing project it overwrites nothing, leaves host.json alone, and lists the edits that your files need.
     """
+    if refresh and is_clone(folder):
+        _refresh_clone(invocation, folder)
+        return
+
     source = scaffold.package_source(source)
     infra = scaffold.needs_infra(folder) if infra is None else infra
     # The templates turn on the worker's telemetry, which needs a package of the `app` extra.
@@ -96,7 +114,7 @@ def _create(
         *unlisted_dependencies(folder),
         *template_warnings(folder, f"{program} init --refresh"),
     ]
-    unreachable = None if infra else scaffold.unreachable_source(source, f"{program} init")
+    unreachable = None if infra or is_clone(folder) else scaffold.unreachable_source(source, f"{program} init")
     if unreachable:
         steps.append(unreachable)
     failure = []
@@ -166,20 +184,15 @@ def _refresh(
 ) -> None:
     if not (folder / "requirements.txt").is_file():
         raise InvalidRequest(f"{folder.resolve()} has no requirements.txt. Pass the folder of an existing project.")
-    output, command = invocation.output, f"{invocation.program} init --refresh"
-    outdated = changed_pins(folder / CONSTRAINTS)
-    current = scaffold.read_text(folder / CONSTRAINTS)
+    command = f"{invocation.program} init --refresh"
     written = refresh_templates(folder) if infra else []
-    pins = {CONSTRAINTS: text.encode()} if (text := constraints(current)) != current else {}
-    for name, content in (pins | vendored).items():
+    pin_files, repinned = _refresh_pins(folder)
+    written += pin_files
+    for name, content in vendored.items():
         if not (path := folder / name).exists() or path.read_bytes() != content:
             path.parent.mkdir(exist_ok=True)
             path.write_bytes(content)
             written.append(name)
-
-    # A pin with hashes, for example, is not rewritten.
-    still_outdated = changed_pins(folder / CONSTRAINTS)
-    repinned = [pin for pin in outdated if pin not in still_outdated]
 
     deploys_another_build = bool(library_problem(folder))
     unreachable = scaffold.unreachable_source(source, command) if deploys_another_build and not infra else None
@@ -190,12 +203,50 @@ def _refresh(
     ]
     if unreachable:
         steps.append(unreachable)
+    _print_refreshed(invocation, folder, written, repinned, steps)
+    if infra and deploys_another_build:
+        _point_out_local_source(invocation, folder, source)
+
+
+def _refresh_clone(invocation: Invocation, folder: Path) -> None:
+    """`make` installs requirements-dev.txt with these pins, so those of another environment could make it fail."""
+    command = f"{invocation.program} init --refresh"
+    unmet = unmet_requirements(folder / "requirements-dev.txt")
+    written, repinned = ([], []) if unmet else _refresh_pins(folder)
+
+    steps = list(second_copy_warnings(folder))
+    if unmet:
+        steps.append(
+            "The pins were kept, because this Python environment does not match the clone's requirements for "
+            f"{first_names(unmet, 3)}. Activate the clone's .venv if it has one, and run "
+            f"`pip install -r requirements-dev.txt` and `{command}`."
+        )
+    invocation.output.line(_MERGE)
+    _print_refreshed(invocation, folder, written, repinned, steps)
+
+
+def _refresh_pins(folder: Path) -> tuple[list[str], list[str]]:
+    """Pin the installed versions. Return the files written, and the pins that have changed."""
+    path = folder / CONSTRAINTS
+    current = scaffold.read_text(path)
+    text = constraints(current)
+    if text == current:
+        return [], []
+
+    outdated = changed_pins(path)
+    path.write_bytes(text.encode())
+    still_outdated = changed_pins(path)  # A pin with hashes, for example, is not rewritten.
+    return [CONSTRAINTS], [pin for pin in outdated if pin not in still_outdated]
+
+
+def _print_refreshed(
+    invocation: Invocation, folder: Path, written: list[str], repinned: list[str], steps: list[str]
+) -> None:
+    output = invocation.output
     output.json({"folder": folder.resolve(), "written": written, "repinned": repinned, "manual_steps": steps})
     output.line(f"Refreshed {_top_level(written)}." if written else "No file had to be refreshed.")
     if repinned:
         output.line(f"These pins now have the installed version: {', '.join(repinned)}")
-    if infra and deploys_another_build:
-        _point_out_local_source(invocation, folder, source)
     if steps:
         output.text("\nLeft to do:")
     for step in steps:
