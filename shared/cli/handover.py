@@ -1,0 +1,61 @@
+"""Hands an installed command over to the copy of the library in a clone.
+
+A clone's app imports the library from its own shared/, and two copies do not recognize each other's classes. The
+handover comes before click parses the arguments, because the clone may be of a version with other options.
+"""
+
+import sys
+from collections.abc import Sequence
+from dataclasses import replace
+from importlib import import_module
+from pathlib import Path
+
+from ..operations.project.clone import is_clone
+from .invocation import Invocation
+
+_INSTALLED = "idempotent_consumers"
+_TAKE_A_VALUE = ("--app", "--settings", "--source")
+"""The options with a value that can stand before a command's name, or before the folder of `init`."""
+
+
+def clone_to_run(invocation: Invocation, arguments: Sequence[str]) -> Path | None:
+    """Return the app's folder, if it is a clone and this is the installed command."""
+    if __package__ != f"{_INSTALLED}.cli":
+        return None
+
+    options, operands = _split(arguments)
+    match operands:
+        case [] | ["completion", *_]:
+            return None
+        case ["init", *_] if "--refresh" in options:
+            return None  # It imports no app, and an older clone's would advise installing the library.
+        case ["init", *folders]:
+            folder = Path(folders[0] if folders else ".").resolve()
+        case _:
+            folder = replace(invocation, app_option=options.get("--app")).folder
+    return folder if is_clone(folder) else None
+
+
+def run_in_clone(folder: Path, arguments: Sequence[str], program: str) -> int:
+    """Forget the installed copy, so that both of the library's names lead to the clone's, and run the command there."""
+    for name in list(sys.modules):
+        if name.partition(".")[0] == _INSTALLED:
+            del sys.modules[name]
+
+    sys.path.insert(0, str(folder))
+    return int(import_module("shared.cli.main").main(arguments, program=program))
+
+
+def _split(arguments: Sequence[str]) -> tuple[dict[str, str], list[str]]:
+    options: dict[str, str] = {}
+    operands: list[str] = []
+    words = iter(arguments)
+    for word in words:
+        if word == "--":
+            operands.extend(words)
+        elif word.startswith("-"):
+            name, _, value = word.partition("=")
+            options[name] = next(words, "") if word in _TAKE_A_VALUE else value
+        else:
+            operands.append(word)
+    return options, operands
