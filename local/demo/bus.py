@@ -11,10 +11,9 @@ from azure.servicebus.aio import ServiceBusClient, ServiceBusSender
 from local.stack import ServiceBus
 
 from .messages import Message
-from .topology import Topology
-from .waiting import until
+from .topology import QUEUES, Topology
+from .waiting import deadline, until
 
-SEND_SECONDS = 20.0
 PEEK_PAGE_SIZE = 100
 LATE_SENDERS = 2
 """The scenarios that send copies after the duplicate detection window: orders and sessions."""
@@ -44,7 +43,8 @@ class Bus:
             outgoing = ServiceBusMessage(
                 message.body, message_id=message.id, session_id=message.session, content_type="application/json"
             )
-            async with self._locks[queue], asyncio.timeout(SEND_SECONDS):  # The SDK's senders are not coroutine-safe.
+            # The SDK's senders are not coroutine-safe.
+            async with self._locks[queue], deadline(f"queue {queue} to accept a message"):
                 if queue not in self._senders:
                     self._senders[queue] = self._client.get_queue_sender(queue)
                 await self._senders[queue].send_messages(outgoing)
@@ -73,7 +73,7 @@ class Bus:
     async def pass_detection_window(self) -> None:
         """Once all late senders have called this, make the broker forget every message id."""
         if await self._late_senders.wait() == 0:
-            await self._broker.advance_clock(self._topology.past_duplicate_detection)
+            await self._broker.advance_clock(self._topology.past_duplicate_detection(*QUEUES))
         await self._late_senders.wait()
 
     async def until_empty(self, *queues: str) -> None:
@@ -81,4 +81,4 @@ class Bus:
             statistics = await self._broker.statistics()
             return {queue: statistics[queue].waiting for queue in queues}
 
-        await until(waiting, lambda now: not any(now.values()))
+        await until(waiting, lambda now: not any(now.values()), "Messages waiting")

@@ -13,14 +13,15 @@ from .bus import Bus
 from .database import Document, count_documents, read_documents
 from .kills import Kills
 from .progress import Progress
-from .topology import Topology
+from .topology import QUEUES, SUBSCRIPTIONS, Topology
 from .waiting import LONGEST_POLL_SECONDS, until
 
 COUNT_UNSENT = "SELECT VALUE COUNT(1) FROM c WHERE c.type = 'outbox' AND IS_DEFINED(c.unsent)"
 
 
 class Backlog(NamedTuple):
-    waiting: int
+    waiting: dict[str, int]
+    """For each of the shop's queues and subscriptions that has messages."""
     completed: int
     unsent: int | None
     """Not queried while messages are waiting, because the query scans two containers."""
@@ -39,6 +40,8 @@ class Context:
     """Set once the provider withholds its response. The outage follows, so that the two waits overlap."""
     orders_placed: asyncio.Event = field(default_factory=asyncio.Event)
     """Set once every queued order is processed."""
+    http_orders_placed: asyncio.Event = field(default_factory=asyncio.Event)
+    """Set once every HTTP request has its response."""
     stock_recorded: asyncio.Event = field(default_factory=asyncio.Event)
     """Set once every stock movement is processed."""
 
@@ -53,19 +56,20 @@ class Context:
         """How many of the scenarios' messages and events have been settled or read."""
         entities = await self.stack.service_bus.statistics()
         hubs = await self.stack.event_hubs.statistics()
-        settled = sum(queue.sent - queue.waiting for name, queue in entities.items() if "/" not in name)
+        settled = sum(queue.sent - queue.waiting for name, queue in entities.items() if name in QUEUES)
         read = sum(partition.first_delivered for hub in hubs.values() for partition in hub.partitions)
         return settled + read
 
     async def backlog(self) -> Backlog:
-        entities = (await self.stack.service_bus.statistics()).values()
-        waiting = sum(each.waiting for each in entities)
-        completed = sum(each.completed for each in entities)
+        statistics = await self.stack.service_bus.statistics()
+        entities = {name: statistics[name] for name in QUEUES + SUBSCRIPTIONS}
+        waiting = {name: entity.waiting for name, entity in entities.items() if entity.waiting}
+        completed = sum(entity.completed for entity in entities.values())
         return Backlog(waiting, completed, None if waiting else await self.unsent())
 
     async def until_drained(self) -> None:
-        """Wait until all queues, subscriptions and outboxes are empty."""
-        await until(self.backlog, lambda now: now.unsent == 0)
+        """Wait until the shop's queues, subscriptions and outboxes are empty."""
+        await until(self.backlog, lambda now: now.unsent == 0, "Messages")
 
     async def expire_idle_locks(self) -> None:
         """Until cancelled, expire the locks of released messages, which would otherwise stay away for a minute.

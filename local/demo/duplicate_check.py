@@ -5,10 +5,11 @@ import sys
 import time
 from random import Random
 
+from local import platforms
 from local.stack.whereabouts import Whereabouts, read
 
 from .messages import Order
-from .send import Services
+from .send import QUEUE, Services
 
 SECONDS = 240.0
 """Core Tools downloads its extension bundle before the first trigger listens."""
@@ -23,7 +24,7 @@ async def order_versions(where: Whereabouts) -> list[str]:
         orders = services.database.get_container_client("orders")
         for _delivery in range(2):
             # Within its window the broker would drop the copy, and the app would never see it.
-            await services.broker.advance_clock(services.topology.past_duplicate_detection)
+            await services.broker.advance_clock(services.topology.past_duplicate_detection(QUEUE))
             completed = (await services.queue()).completed
             await services.bus.send(order.message())
             while (await services.queue()).completed == completed:  # noqa: ASYNC110 - polls another process
@@ -33,6 +34,7 @@ async def order_versions(where: Whereabouts) -> list[str]:
 
 
 if __name__ == "__main__":
+    platforms.bypass_proxy_for_loopback()
     try:
         first, second = asyncio.run(order_versions(read()))
     except TimeoutError:

@@ -15,10 +15,8 @@ from azure.storage.blob.aio import ContainerClient
 from local.stack import ControlFailed, PartitionStatistics, Stack
 
 from .messages import Event
-from .waiting import until
+from .waiting import deadline, until
 
-SEND_SECONDS = 20.0
-REWIND_SECONDS = 60.0
 POLL_SECONDS = 0.1
 BEFORE_FIRST_EVENT = -1
 
@@ -47,11 +45,11 @@ class Hub:
 
     async def until_caught_up(self) -> None:
         """Wait for the checkpoints. Deliveries are not progress, because a failing batch is retried without end."""
-        await until(self._lag, lambda lag: not lag)
+        await until(self._lag, lambda lag: not lag, "Events waiting")
 
     async def rewind(self, function: str, partition: str, sequence_number: int) -> None:
         """Have a partition read again. After a kill or rewind, the host refuses until it has reclaimed it."""
-        async with asyncio.timeout(REWIND_SECONDS):
+        async with deadline(f"the host to claim partition {partition} of {self.name}"):
             while True:
                 try:
                     return await self.stack.host.rewind(function, partition, sequence_number)
@@ -77,7 +75,7 @@ class Hub:
 
 async def send_batch(producer: EventHubProducerClient, events: Sequence[Event]) -> None:
     """Send events that have the same partition key."""
-    async with asyncio.timeout(SEND_SECONDS):
+    async with deadline(f"hub {producer.eventhub_name} to accept events"):
         batch = await producer.create_batch(partition_key=events[0].partition_key)
         for event in events:
             data = EventData(event.body)

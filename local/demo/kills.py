@@ -9,13 +9,12 @@ from local.stack import Cosmos, Payments, Stack
 from local.stack.cosmos import Fault
 
 from .progress import Progress, counted
-from .waiting import Stalled, together
+from .waiting import deadline, together
 
 type Action = Callable[[], Awaitable[None]]
 type Moment = Literal["before", "after"]
 """Whether the worker dies before or after the database applies a commit."""
 
-HOLD_SECONDS = 20.0
 POLL_SECONDS = 0.05
 
 
@@ -106,9 +105,6 @@ async def until_held(
     service: Cosmos | Payments, number: int, matches: Callable[[dict[str, Any]], bool] = lambda _: True
 ) -> None:
     """Wait until the service holds this many matching requests. Raises `Stalled` if the app does not send them."""
-    try:
-        async with asyncio.timeout(HOLD_SECONDS):
-            while sum(map(matches, await service.holds())) < number:  # noqa: ASYNC110 - polls another process
-                await asyncio.sleep(POLL_SECONDS)
-    except TimeoutError as error:
-        raise Stalled(f"{service.channel.part} did not get the expected request in {HOLD_SECONDS:.0f} s") from error
+    async with deadline(f"the app's request to {service.channel.part}"):
+        while sum(map(matches, await service.holds())) < number:  # noqa: ASYNC110 - polls another process
+            await asyncio.sleep(POLL_SECONDS)

@@ -29,8 +29,9 @@ from .progress import Progress, counted
 from .report import Report, summary_table
 from .scenario import Scenario
 from .scenarios import daily_close, plan_scenarios
+from .shop import IncompleteShop, require_whole_shop
 from .topology import Topology
-from .waiting import Stalled, cancel, together, until, while_running
+from .waiting import Stalled, cancel, deadline, together, until_idle, while_running
 
 SETTINGS = {
     "OTEL_METRIC_EXPORT_INTERVAL": str(telemetry.EXPORT_SECONDS * 1000),
@@ -40,9 +41,8 @@ SETTINGS = {
     "AzureFunctionsJobHost__extensions__serviceBus__sessionIdleTimeout": "00:00:00.25",
     "AzureFunctionsJobHost__extensions__serviceBus__maxConcurrentSessions": "48",
 }
-READ_SECONDS = 120.0
 READ_SECONDS_PER_MESSAGE = 0.03
-"""With `READ_SECONDS`, the deadline for reading the evidence. It usually takes less than a tenth of that."""
+"""Extends the deadline for reading the evidence."""
 NEXT_STEPS = """\
 Try next
   make run VERBOSE=1               full tables and the app's telemetry
@@ -59,7 +59,7 @@ class Demo:
         self._verbose = verbose
         self._settings = SETTINGS if verbose else SETTINGS | telemetry.reduced_settings(parameters.orders)
         self._started = monotonic()
-        self._stalls: list[str] = []
+        self._unfinished = [scenario.name for scenario in self._enabled]
         self._kills = 0
         self._metrics: list[Metric] = []
         self._operator_status = ""
@@ -75,17 +75,31 @@ class Demo:
     async def run(self) -> int:
         """Return the exit code."""
         try:
+            await require_whole_shop()
             evidence = await self.execute()
+        except IncompleteShop as error:
+            print(error, file=sys.stderr)
+            return 1
+        except Stalled as stall:
+            return self._fail(
+                f"The run gave up, so its results were not checked.\n{stall}",
+                *(f"Not finished: {name}" for name in self._unfinished),
+                "If the machine is very busy, try again later.",
+            )
         except (PartFailed, ControlFailed, AzureError, aiohttp.ClientError, OSError) as error:
             # Some errors, such as TimeoutError, have no text.
             reason = str(error) if isinstance(error, PartFailed) else f"{type(error).__name__}: {error}".rstrip(": ")
-            print(
-                "", *self._stalls, f"The run failed: {reason}", f"Logs are in {self._logs}.", sep="\n", file=sys.stderr
-            )
-            return 1
+            return self._fail(f"The run failed: {reason}")
         return self.report(evidence)
 
+    def _fail(self, *lines: str) -> int:
+        print("", *lines, f"Logs are in {self._logs}.", sep="\n", file=sys.stderr)
+        return 1
+
     async def execute(self) -> Evidence:
+        for name in ("ledger.json", "telemetry.txt"):  # An earlier run's results must not pass for this one's.
+            (self._logs / name).unlink(missing_ok=True)
+
         if self._verbose:
             for scenario in self._enabled:
                 self.progress.say(scenario.description)
@@ -112,16 +126,13 @@ class Demo:
         ):
             database = cosmos.get_database_client(topology.database)
             context = Context(stack, topology, self.progress, database, bus, kills, self._logs)
-            try:
-                await self._run_scenarios(context)
-            except Stalled as stall:  # The checks still run, and show what is missing.
-                self._stalls.append(str(stall))
+            await self._run_scenarios(context)
             self._kills = kills.count
 
             self.progress.say("Checking the brokers, database, storage and payment provider …")
             evidence = asyncio.create_task(read_evidence(context))
             metrics = asyncio.create_task(telemetry.read_metrics(stack.monitor))
-            async with asyncio.timeout(READ_SECONDS + READ_SECONDS_PER_MESSAGE * self._messages):
+            async with deadline("the results to be read", extra_seconds=READ_SECONDS_PER_MESSAGE * self._messages):
                 await together(evidence, metrics)
             self._metrics = metrics.result()
             return evidence.result()
@@ -130,12 +141,16 @@ class Demo:
         async def status() -> str:
             return f"{await context.handled():>7} of {self._messages} messages ({counted(context.kills.count, 'kill')})"
 
+        async def run_scenario(scenario: Scenario) -> None:
+            await scenario.run(context)
+            self._unfinished.remove(scenario.name)
+
         expiring = asyncio.create_task(context.expire_idle_locks())
         try:
             async with self.progress.showing(status):
-                await together(context.kills.run(), *(scenario.run(context) for scenario in self._enabled))
+                await together(context.kills.run(), *map(run_scenario, self._enabled))
                 await context.until_drained()
-                await until(context.stack.host.status, lambda host: not host.in_flight)
+                await until_idle(context.stack)
         finally:
             await cancel(expiring)
 
@@ -152,13 +167,11 @@ class Demo:
 
         summaries = {scenario.name: reports[scenario].summary for scenario in self._enabled}
         say(f"\n{summary_table(summaries)}\n")
-        mismatches = list(self._stalls)
+        mismatches = []
         for scenario, report in reports.items():
             mismatches += [f"{scenario.name}: {mismatch}" for mismatch in report.mismatches()]
             for note in report.notes:
                 say(note)
-        if self._stalls:
-            say("The run stalled. Planned messages that were not sent or processed count as lost.")
         for mismatch in mismatches:
             say(f"MISMATCH {mismatch}")
         if mismatches:

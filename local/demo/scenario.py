@@ -28,4 +28,4 @@ class Scenario(ABC):
 
     @abstractmethod
     def check(self, evidence: Evidence) -> Report:
-        """Compare the results with the plan. This is also called after a run that stalled."""
+        """Compare the results with the plan. This is called only after a run that finished."""

@@ -5,6 +5,8 @@ from collections.abc import Sequence
 
 from local.stack import Metric, Monitor
 
+from .waiting import deadline
+
 PREFIX = "idempotency."
 DELIVERIES = PREFIX + "deliveries"
 DURATION = PREFIX + "delivery.duration"
@@ -17,7 +19,6 @@ TABLE_ROW = "{:<24}" + "{:>11}" * len(OUTCOMES) + "{:>12}{:>12}"
 EXPORT_SECONDS = 2
 """The stack's usual half second costs the worker a noticeable share of its CPU time."""
 POLL_SECONDS = 0.5
-READ_SECONDS = 20.0
 TRACED_ORDERS = 20
 """Roughly how many orders keep their trace in a run that is not verbose."""
 
@@ -36,7 +37,7 @@ async def read_metrics(monitor: Monitor) -> list[Metric]:
     """Return the library's metrics, after the next export and once they have stopped changing."""
     await asyncio.sleep(EXPORT_SECONDS)
     previous = None
-    async with asyncio.timeout(READ_SECONDS):
+    async with deadline("the app's metrics"):
         while True:
             metrics = [metric for metric in await monitor.metrics() if metric.name.startswith(PREFIX)]
             if metrics == previous:

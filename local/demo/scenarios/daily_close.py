@@ -12,7 +12,7 @@ from ..messages import DAY
 from ..progress import counted
 from ..report import Report, Row, Summary, lost_and_doubled
 from ..scenario import Scenario
-from ..waiting import together, until
+from ..waiting import together, until_idle
 from .stock import Stock
 
 FUNCTION = "close_of_day"
@@ -46,14 +46,11 @@ class DailyClose(Scenario):
         self.description = f"The day is closed in {warehouses}, by two runs at once and by a third."
 
     async def run(self, context: Context) -> None:
-        async def closed() -> int:
-            return _closed_days(await context.documents(CONTAINER)).total()
-
         await context.stock_recorded.wait()
         for runs in (2, 1):
             await together(*(context.stack.host.run(FUNCTION) for _ in range(runs)))
             self.timer_runs += runs
-            await until(closed, lambda now: now >= len(self.expected))
+            await until_idle(context.stack)  # Waiting for the summaries would make a lost one look like a stall.
 
     def check(self, evidence: Evidence) -> Report:
         found = _closed_days(evidence.documents[CONTAINER])

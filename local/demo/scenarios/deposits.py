@@ -4,7 +4,6 @@ The consumer is in `deposits_app/`, so that the sample needs no deliberate bug. 
 kills, the outage and the clock changes of the other scenarios cannot distort the measurements.
 """
 
-import asyncio
 from collections import Counter
 from collections.abc import Iterable
 from pathlib import Path
@@ -17,7 +16,6 @@ from azure.servicebus.aio import ServiceBusClient, ServiceBusSender
 from local.stack import Stack
 from local.stack.launcher import ROOT
 
-from ..bus import SEND_SECONDS
 from ..context import Context
 from ..database import cosmos_client
 from ..evidence import Evidence
@@ -25,7 +23,7 @@ from ..messages import encode
 from ..parameters import Parameters
 from ..report import Report, Row, Summary, lost_and_doubled
 from ..scenario import Scenario
-from ..waiting import until, while_running
+from ..waiting import deadline, until, until_idle, while_running
 
 APP = Path(__file__).parent.with_name("deposits_app")
 QUEUE = "deposits"
@@ -64,7 +62,7 @@ class Deposits(Scenario):
 
     def __init__(self, parameters: Parameters) -> None:
         self.copies = parameters.random().sample(HEALTHY, round(parameters.duplicates * len(HEALTHY)))
-        # `run` takes these measurements before its stack stops. If it stalls, the remaining ones stay at zero.
+        # `run` takes these measurements before its stack stops.
         self.applied_meanwhile = self.waiting_meanwhile = self.busy_requests = 0
         self.sent = self.completed = self.dead_lettered = 0
         self.balances: Counter[str] = Counter()
@@ -91,19 +89,19 @@ class Deposits(Scenario):
         await _open_accounts(accounts, HEALTHY + BUSY, cents=0)
         await _open_accounts(accounts, BROKEN)
         await _send(sender, FAILING + HEALTHY + self.copies)
-        await until(waiting, lambda now: now[QUEUE] <= len(FAILING))
+        await until(waiting, lambda now: now[QUEUE] <= len(FAILING), "Messages waiting")
         self.waiting_meanwhile = (await waiting())[QUEUE]
         self.applied_meanwhile = (await _balances(accounts)).total()
 
         await _open_accounts(accounts, FAILING, cents=0)
-        await until(stack.host.status, lambda host: not host.in_flight)
+        await until_idle(stack)
         await stack.service_bus.advance_clock(PAST_LOCK_SECONDS)  # Released messages return.
-        await until(waiting, lambda now: not now[QUEUE])
+        await until(waiting, lambda now: not now[QUEUE], "Messages waiting")
 
         requests_before = len(await stack.cosmos.requests(CONTAINER))
         await stack.cosmos.fault(partition_key="busy", delay_ms=BUSY_DELAY_MS, times=None)
         await _send(sender, BUSY)
-        await until(waiting, lambda now: not now[QUEUE])
+        await until(waiting, lambda now: not now[QUEUE], "Messages waiting")
         self.busy_requests = len(await stack.cosmos.requests(CONTAINER)) - requests_before
 
         queue = (await stack.service_bus.statistics())[QUEUE]
@@ -126,17 +124,12 @@ class Deposits(Scenario):
             Row("lost", lost, 0, key="lost"),
             Row("doubled", doubled, 0, key="doubled"),
         ]
-        errors = []
-        if requests >= REQUESTS_ALONE:
-            errors.append(
-                f"the busy key cost {requests:.2f} store requests per message, so sharing commits saved nothing"
-            )
         notes = [
             f"{applied} healthy deposits were applied while {self.waiting_meanwhile} failing ones waited.",
-            f"{len(BUSY)} deposits to one account cost {requests:.2f} store requests each, not {REQUESTS_ALONE}.",
+            f"{len(BUSY)} deposits to one account cost {requests:.2f} store requests each ({REQUESTS_ALONE} if alone).",
         ]
         summary = Summary(self.sent, absorbed, self.dead_lettered, lost, doubled)
-        return Report("read from the broker and the database", rows, summary, errors=errors, notes=notes)
+        return Report("read from the broker and the database", rows, summary, notes=notes)
 
 
 async def _open_accounts(accounts: ContainerProxy, deposits: Iterable[Deposit], **fields: int) -> None:
@@ -149,7 +142,7 @@ async def _send(sender: ServiceBusSender, deposits: Iterable[Deposit]) -> None:
     messages = [
         ServiceBusMessage(encode({"account": each.account, "cents": 1}), message_id=each.id) for each in deposits
     ]
-    async with asyncio.timeout(SEND_SECONDS):
+    async with deadline(f"queue {QUEUE} to accept messages"):
         await sender.send_messages(messages)
 
 

@@ -19,11 +19,9 @@ from ..parameters import Parameters
 from ..progress import counted
 from ..report import Report, Row, Summary, lost_and_doubled
 from ..scenario import Scenario
-from ..waiting import together
+from ..waiting import deadline, together
 from .orders import HTTP_PREFIX, effects_of
 
-REQUEST_SECONDS = 60.0
-"""The deadline for a request and its retries."""
 RETRY_SECONDS = 0.2
 
 
@@ -64,13 +62,14 @@ class HttpOrders(Scenario):
                 await together(*(self._post(client, order) for _ in range(clients)))
             for order in (*self.repeated, self.reused_key):
                 await self._post(client, order)
+        context.http_orders_placed.set()
 
     async def _post(self, client: aiohttp.ClientSession, order: Order) -> None:
         """Retry after each server error with the same key, as a real client does."""
         content = order.content()
         del content["orderId"], content["placedAt"]
         headers = {"Idempotency-Key": f'"{order.id}"'}
-        async with asyncio.timeout(REQUEST_SECONDS):
+        async with deadline("POST /api/orders to end without a server error"):
             while True:
                 async with client.post("/api/orders", json=content, headers=headers) as response:
                     body = await response.text()
@@ -114,16 +113,18 @@ class HttpOrders(Scenario):
         conflicting = len({(response.key, response.body) for response in created}) - len(stored_ids)
         rows = [
             Row("responses with an order", len(created), len(self.orders) + self.copies, key="created"),
-            # The retry after a kill may be a replay too.
-            Row("of those, replayed", replayed, None if self.kills else self.copies, key="replayed"),
+            Row("of those, replayed", replayed, key="replayed"),
             Row("rejected for a key with other content", rejected, 1, key="refused"),
             Row("conflicting responses to one key", conflicting, 0, key="contradictions"),
             Row("documents order", len(stored_http_orders(evidence)), len(self.orders), key="orders"),
             Row("lost", lost, 0, key="lost"),
             Row("doubled", doubled, 0, key="doubled"),
         ]
+        errors = []
+        if replayed < self.copies:  # The retry after a kill or a timeout may be a replay too.
+            errors.append(f"replayed responses: {replayed} found, at least {self.copies} expected")
         summary = Summary(len(self.responses), replayed, rejected, lost, doubled)
-        return Report("read from responses and database", rows, summary)
+        return Report("read from responses and database", rows, summary, errors=errors)
 
 
 def stored_http_orders(evidence: Evidence) -> list[Document]:

@@ -81,7 +81,12 @@ class Outbox(Scenario):
     def check(self, evidence: Evidence) -> Report:
         order_ids = [order.id for order in self.all_orders] + [each.partition for each in stored_http_orders(evidence)]
         expected = Counter(self._expected_effects(order_ids))
-        documents = evidence.documents["orders"] + evidence.documents["customers"]
+        documents = [
+            document
+            for document in evidence.documents["orders"] + evidence.documents["customers"]
+            # Consumers that the app's owner has added may publish to destinations of their own.
+            if document.kind != "outbox" or document.content.get("destination") in (TOPIC, HUB)
+        ]
         found = Counter(effect for document in documents for effect in _effects_of(document))
         # Events with the same message id count once, because their consumers can deduplicate them.
         found.update(Effect("event", key) for key, _ in set(evidence.customer_events))

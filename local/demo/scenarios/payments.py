@@ -57,7 +57,7 @@ class Payments(Scenario):
             held = len(await provider.holds())
             return {"charges held": held} if held else {"messages completed": completed}
 
-        await until(progress, lambda now: "charges held" in now)
+        await until(progress, lambda now: "charges held" in now, "A charge has not reached the provider")
         context.progress.say("The payment provider charged an order and withholds its response.")
         context.charge_held.set()
         await context.bus.recovered.wait()

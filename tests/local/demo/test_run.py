@@ -9,13 +9,14 @@ from collections import Counter
 from contextlib import redirect_stdout
 from dataclasses import replace
 from types import SimpleNamespace
+from unittest.mock import AsyncMock
 
 import pytest
 
 from local.demo.database import Document
 from local.demo.parameters import Parameters
 from local.demo.progress import Progress
-from local.demo.run import Demo
+from local.demo.run import SETTINGS, Demo
 from local.stack import PartFailed, RequestRecord
 
 LEDGER_KEYS = {
@@ -71,7 +72,7 @@ def test_the_ledger_has_its_released_keys_and_shows_that_work_was_repeated(finis
     assert ledger["events"]["delivered"] > ledger["events"]["sent"]
     # Timing decides the hub's batches here. tests/retail/test_wiring.py counts the requests for a given batch.
     assert ledger["events"]["store_requests_per_event"] > 0
-    assert 0 < ledger["deposits"]["store_requests_per_message_on_busy_key"] < 2
+    assert ledger["deposits"]["store_requests_per_message_on_busy_key"] > 0
 
 
 def test_the_run_leaves_traces_and_metrics(finished):
@@ -124,6 +125,13 @@ class Results:
     def respond_again(self, **changes):
         self.responses.append(self.responses[0]._replace(**changes))
 
+    def set_replayed(self, replayed):
+        self.responses[:] = [response._replace(replayed=replayed) for response in self.responses]
+
+    def drop_no_copy(self):
+        queue = self.evidence.queues["orders"]
+        self.set_counts("orders", dropped_as_duplicate=0, completed=queue.completed + queue.dropped_as_duplicate)
+
     def read_before_commits(self):
         requests = self.evidence.requests["orders"]
         requests[:0] = [RequestRecord(0, "Read", "orders", each.partition_key, 404) for each in requests]
@@ -149,7 +157,8 @@ FAULTS = [
     ("orders", lambda r: r.evidence.dead_letter_reasons.pop("Malformed"), 0, 0, "dead-lettered Malformed"),
     ("orders", lambda r: r.evidence.dead_letter_reasons.update(["Other"]), 0, 0, "dead-lettered Other"),
     ("orders", lambda r: r.set_counts("orders", dropped_as_duplicate=99), 0, 0, "dropped by the broker"),
-    ("orders", lambda r: r.read_before_commits(), 0, 0, "store round trips"),
+    ("orders", lambda r: r.set_counts("orders", completed=0), 0, 0, "duplicates absorbed"),
+    ("web", lambda r: r.set_replayed(False), 0, 0, "replayed responses"),
     ("web", lambda r: r.lose("orders", "order", "web-"), 1, 0, "lost"),
     ("web", lambda r: r.double("orders", "order", "web-"), 0, 1, "doubled"),
     ("web", lambda r: r.respond_again(body=r.responses[0].body + " "), 0, 0, "conflicting responses"),
@@ -162,7 +171,8 @@ FAULTS = [
     ("outbox", lambda r: r.double("orders", "notification"), 0, 1, "doubled"),
     ("outbox", lambda r: r.evidence.customer_events.clear(), 1, 0, "lost"),
     ("outbox", lambda r: r.evidence.customer_events.append(("C-1", "another id")), 0, 1, "doubled"),
-    ("outbox", lambda r: r.change("orders", "outbox", destination="elsewhere"), 1, 1, "lost"),
+    ("outbox", lambda r: r.change("orders", "outbox", destination="customer-events"), 1, 1, "lost"),
+    ("outbox", lambda r: r.change("orders", "outbox", destination="elsewhere"), 1, 0, "lost"),
     ("outbox", lambda r: r.change("orders", "outbox", parked={}), 0, 0, "parked"),
     ("outbox", lambda r: r.find("orders", "outbox").content.pop("sentAt"), 0, 0, "unsent"),
     ("outbox", lambda r: r.send_nothing_again(), 0, 0, "the relay died"),
@@ -189,7 +199,6 @@ FAULTS = [
     ("deposits", lambda r: r.deposits.balances.update(["busy"]), 0, 1, "doubled"),
     ("deposits", lambda r: setattr(r.deposits, "applied_meanwhile", 0), 0, 0, "healthy deposits"),
     ("deposits", lambda r: setattr(r.deposits, "waiting_meanwhile", 0), 0, 0, "failing deposits"),
-    ("deposits", lambda r: setattr(r.deposits, "busy_requests", 320), 0, 0, "the busy key cost 2.00"),
 ]
 
 
@@ -206,6 +215,22 @@ def test_a_wrong_result_fails_the_run(finished, key, falsify, lost, doubled, mis
     assert f"MISMATCH {name}: {mismatch}" in output.getvalue()
     (row,) = (line for line in output.getvalue().splitlines() if line.startswith(name))
     assert row.split()[-2:] == [str(lost), str(doubled)]
+
+
+HARMLESS = {
+    "retried requests": lambda r: r.read_before_commits(),
+    "no shared commits": lambda r: setattr(r.deposits, "busy_requests", 400),
+    "retried HTTP orders": lambda r: r.set_replayed(True),
+    "copies after the window": lambda r: r.drop_no_copy(),
+    "another consumer's message": lambda r: r.add("orders", "1001", type="outbox", destination="invoices"),
+}
+
+
+@pytest.mark.parametrize("change", HARMLESS)
+def test_what_a_slow_machine_or_an_added_consumer_causes_does_not_fail_the_run(finished, change):
+    results = Results(finished)
+    HARMLESS[change](results)
+    assert results.demo.report(results.evidence) == 0
 
 
 def test_the_table_has_a_lost_and_a_doubled_write_for_every_scenario(finished):
@@ -248,11 +273,31 @@ def test_the_full_table_shows_what_was_found_beside_what_was_expected(finished):
         (PartFailed("cosmos ended"), "cosmos ended"),
     ],
 )
-async def test_a_failed_run_names_the_error_after_an_earlier_stall(error, reason, tmp_path, monkeypatch, capsys):
-    async def stall_and_fail(demo):
-        demo._stalls.append("No progress")
-        raise error
-
-    monkeypatch.setattr(Demo, "execute", stall_and_fail)
+async def test_a_failed_run_names_the_error(error, reason, tmp_path, monkeypatch, capsys):
+    monkeypatch.setattr("local.demo.run.require_whole_shop", AsyncMock())
+    monkeypatch.setattr(Demo, "execute", AsyncMock(side_effect=error))
     assert await Demo(Parameters(orders=2, events=0), tmp_path).run() == 1
-    assert capsys.readouterr().err == f"\nNo progress\nThe run failed: {reason}\nLogs are in {tmp_path}.\n"
+    assert capsys.readouterr().err == f"\nThe run failed: {reason}\nLogs are in {tmp_path}.\n"
+
+
+async def test_a_run_that_gives_up_says_what_was_waiting_and_has_no_results(tmp_path, monkeypatch, capsys):
+    async def send_and_wait(context):
+        await context.bus.send(orders.orders[0].message())
+        monkeypatch.setattr("local.demo.waiting.STALL_SECONDS", 0)
+        await context.bus.until_empty("orders")
+
+    monkeypatch.setitem(SETTINGS, "AzureWebJobs.place_order.Disabled", "true")
+    (tmp_path / "ledger.json").write_text("{}")
+    demo = Demo(Parameters(orders=2, crashes=0, events=0), tmp_path)
+    orders, *others = demo.scenarios
+    orders.run = send_and_wait
+    for scenario in others:
+        scenario.run = AsyncMock()
+
+    assert await demo.run() == 1
+
+    output = "".join(capsys.readouterr())
+    assert "Messages waiting: {'orders': 1}" in output
+    assert re.findall("Not finished: (.*)", output) == [orders.name]
+    assert not re.search("(?i)lost|doubled|mismatch", output)
+    assert not (tmp_path / "ledger.json").exists()

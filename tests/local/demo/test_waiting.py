@@ -9,7 +9,8 @@ import pytest
 
 from local.demo import context, waiting
 from local.demo.hubs import Hub
-from local.demo.waiting import Stalled, until, while_running
+from local.demo.topology import QUEUES, SUBSCRIPTIONS
+from local.demo.waiting import STALL_SECONDS, Stalled, deadline, until, while_running
 from local.stack import PartFailed, PartitionStatistics
 from local.stack.brokers import emulator_connection_string
 
@@ -28,14 +29,48 @@ async def test_the_state_must_be_done_twice_in_a_row():
 
 
 async def test_a_state_that_stops_changing_is_a_stall():
-    with pytest.raises(Stalled, match="No progress for 0 s: 3"):
-        await until(AsyncMock(side_effect=[5, 4, 3, 3]), lambda length: length == 0)
+    with pytest.raises(Stalled, match=r"No progress for 0 s\. Messages waiting: 3"):
+        await until(AsyncMock(side_effect=[5, 4, 3, 3]), lambda length: length == 0, "Messages waiting")
 
 
 async def test_work_may_stand_still_for_its_idle_time():
     poll = AsyncMock(side_effect=[3, 3, 3, 0, 0])
     await until(poll, lambda length: length == 0, idle_seconds=600)
     assert poll.await_count == 5
+
+
+async def test_a_deadline_names_what_was_awaited():
+    with pytest.raises(Stalled, match="Waited 0 s for a response"):
+        async with deadline("a response"):
+            await asyncio.Event().wait()
+
+
+async def test_a_clients_own_timeout_is_not_taken_for_the_deadline():
+    with pytest.raises(TimeoutError):
+        async with deadline("a response", extra_seconds=600):
+            raise TimeoutError
+
+
+async def test_a_slow_machine_may_show_no_progress_for_two_minutes(monkeypatch, skip_time):
+    monkeypatch.setattr(waiting, "STALL_SECONDS", STALL_SECONDS)
+    lengths = [3, 3, 0, 0]
+
+    async def poll():
+        async with deadline("a response"):
+            skip_time(120)
+            await asyncio.sleep(0.001)
+        return lengths.pop(0)
+
+    await until(poll, lambda length: length == 0)
+    assert lengths == []
+
+
+async def test_the_run_does_not_wait_for_a_queue_that_the_owner_has_added():
+    statistics = dict.fromkeys(QUEUES + SUBSCRIPTIONS, Mock(waiting=0, completed=0))
+    statistics |= dict.fromkeys(["orders", "invoices"], Mock(waiting=2, completed=0))
+    shared = AsyncMock()
+    shared.stack.service_bus.statistics.return_value = statistics
+    assert (await context.Context.backlog(shared)).waiting == {"orders": 2}
 
 
 async def test_only_checkpoints_are_progress_on_a_hub():
