@@ -169,7 +169,7 @@ async def test_a_field_that_is_added_to_the_form_reaches_the_order(monkeypatch) 
     form = {"customerId": "c1", "currency": "EUR", "lines": [line], "note": "Ring twice"}
 
     response = await Harness(app).request("POST", "orders", form)
-    assert json.loads(response.get_body())["note"] == "Ring twice"
+    assert response.json()["note"] == "Ring twice"
 
 
 def test_the_largest_total_is_exact() -> None:
