@@ -76,9 +76,14 @@ def environment(wheel, tmp_path_factory):
     (next(home.glob("venv/lib/*/site-packages")) / "dependencies.pth").write_text(sysconfig.get_path("purelib"))
     (home / "venv/bin/pytest").write_text('#!/bin/sh\nexec python -P -m pytest "$@"\n')
     (home / "venv/bin/pytest").chmod(0o755)
+    return variables_for(home / "venv", home / "cache")
+
+
+def variables_for(virtual_environment, cache):
+    """Return the variables for using a virtual environment, with a new user's cache that links to our Azurite."""
     with pytest.MonkeyPatch.context() as patch:
-        patch.setenv("XDG_CACHE_HOME", str(home / "cache"))
-        patch.setenv("PATH", str(home / "venv/bin"), prepend=os.pathsep)
+        patch.setenv("XDG_CACHE_HOME", str(cache))
+        patch.setenv("PATH", str(virtual_environment / "bin"), prepend=os.pathsep)
         patch.delenv("PYTHONPATH", raising=False)
         cache_folder().mkdir(parents=True)
         (cache_folder() / "node_modules").symlink_to(MANIFESTS / "node_modules")

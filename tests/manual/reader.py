@@ -1,17 +1,23 @@
 """Follows the steps of a guide in a temporary folder, as its reader would."""
 
+import os
 import re
 import shlex
 import subprocess
 import time
 from contextlib import ExitStack
 
+import pytest
+
 from shared.operations.dev.loading import is_loading
 from tests.distribution.terminal import TIMEOUT_SECONDS, Terminal
 from tests.docs.pages import TUTORIAL, path_of
 
-from .transcript import APP_FILE, Command, DevOutput, Save, contains_lines, matches, steps_of
+from .transcript import APP_FILE, Command, DevOutput, Edit, Save, contains_lines, matches, steps_of, with_outputs
 
+SAMPLE_PAGE = "sample.md"
+"""The one guide that is followed in a clone."""
+_RECORD = bool(os.environ.get("RECORD"))
 _HOME, _HOST = "/home/you", "127.0.0.1:7071"
 _DEV = "idempotent-consumers dev"
 _FILE_SERVER = "python -m http.server 8000 --bind 127.0.0.1 "
@@ -22,9 +28,22 @@ _ONLY_READS = re.compile(r"idempotent-consumers (status|explain|doctor|[\w-]+ (l
 _READY = r"Ready\. .*\n|The app is not running.*\n"
 
 
+def follow(page, folder, environment):
+    """Fail the test at the first output that differs from the page. With `RECORD`, correct the page instead."""
+    text = page.read_text()
+    recorded = {}
+    with Reader(folder, environment, steps_of(text), wait=3 if _RECORD else 90) as reader:
+        for step, real in reader.differences():
+            if not (_RECORD and isinstance(step, Command)):
+                dev = f"The output of dev ends with:\n{reader.dev_output()[-3000:]}"
+                pytest.fail(f"{step}\nThe real output is:\n{real}\n{dev}", pytrace=False)
+            recorded[step] = real
+            page.write_text(with_outputs(text, recorded))
+
+
 class Reader(ExitStack):
     """A guide that does not show `init` or `dev` is followed in the tutorial's project, with `dev` running.
-    One that shows `cd ..` starts there too.
+    One that shows `cd ..` starts there too. If `home` already has an app, the guide changes that one instead.
 
     Some results appear a moment after the command that causes them, so a command that only reads is repeated for up
     to `wait` seconds, until it prints what the guide shows.
@@ -43,13 +62,18 @@ class Reader(ExitStack):
 
     def differences(self):
         """Yield each step whose output is not the real one, with the real output."""
-        if self._shows("cd ..") or not self._shows("idempotent-consumers init"):
+        if (self._home / APP_FILE).exists():
+            self._files[APP_FILE] = (self._home / APP_FILE).read_text()
+        elif self._shows("cd ..") or not self._shows("idempotent-consumers init"):
             self._finish_tutorial()
         for step in self._steps:
             match step:
                 case Save(name, text, append):
                     earlier = f"{self._files[name]}\n\n" if append and name in self._files else ""
                     self._files[name] = self._unsaved[name] = earlier + text
+                case Edit(name):
+                    earlier = self._unsaved.get(name) or (self._terminal.folder / name).read_text()
+                    self._files[name] = self._unsaved[name] = step.applied_to(earlier)
                 case DevOutput(text):
                     self._changing_files(self._save)
                     real = self._until(self.dev_output, contains_lines, text, _DEV_SECONDS)

@@ -3,7 +3,8 @@
 | Code block | Step |
 |---|---|
 | `python` | Append the code to function_app.py. |
-| any language with `title="NAME"` | Save the block as that file. |
+| `diff title="NAME"` | Make these changes to that file. A line `...` separates two places. |
+| any other language with `title="NAME"` | Save the block as that file. |
 | `console` | Run each line that starts with `$ `, and compare its output with the lines below it. |
 | `text title="dev"` | Find each line, in this order, in the output of `dev`. |
 
@@ -15,7 +16,7 @@ from dataclasses import dataclass
 
 APP_FILE = "function_app.py"
 _BLOCK = re.compile(r'^```(\w*)(?: title="(.+?)")?\n(.*?)^```$', re.MULTILINE | re.DOTALL)
-_COMMAND = re.compile(r"^\$ ((?:.*\\\n)*.*)\n((?:(?!\$ ).*\n)*)", re.MULTILINE)
+_COMMAND = re.compile(r"^\$ (.*<<'EOF'\n(?s:.*?)\nEOF|(?:.*\\\n)*.*)\n((?:(?!\$ ).*\n)*)", re.MULTILINE)
 _VARYING = re.compile(
     r"""[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}                          # a GUID
     | (?:\d{4}-\d\d-\d\d[T ])?\d\d:\d\d(?::\d\d(?:\.\d+)?)?(?:Z|\+00:00)?    # a time
@@ -35,6 +36,20 @@ class Save:
 
 
 @dataclass(frozen=True)
+class Edit:
+    name: str
+    diff: str
+
+    def applied_to(self, text: str) -> str:
+        for hunk in self.diff.split("\n...\n"):
+            old = "".join(f"{line[1:]}\n" for line in hunk.splitlines() if not line.startswith("+"))
+            new = "".join(f"{line[1:]}\n" for line in hunk.splitlines() if not line.startswith("-"))
+            assert text.count(old) == 1, f"{self.name} must have these lines once:\n{old}"
+            text = text.replace(old, new)
+        return text
+
+
+@dataclass(frozen=True)
 class Command:
     line: str
     output: str
@@ -47,7 +62,7 @@ class DevOutput:
     text: str
 
 
-def steps_of(page: str) -> list[Save | Command | DevOutput]:
+def steps_of(page: str) -> list[Save | Edit | Command | DevOutput]:
     steps = []
     for block in _BLOCK.finditer(page):
         language, title, text = block.groups()
@@ -56,6 +71,8 @@ def steps_of(page: str) -> list[Save | Command | DevOutput]:
             steps += [Command(each[1], each[2], block.start(3) + each.start(2)) for each in _COMMAND.finditer(text)]
         elif title == "dev":
             steps.append(DevOutput(text))
+        elif title and language == "diff":
+            steps.append(Edit(title, text))
         elif title or language == "python":
             steps.append(Save(title or APP_FILE, text, append=not title))
     return steps
