@@ -9,7 +9,6 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import AsyncExitStack, asynccontextmanager
 from dataclasses import dataclass, field
 from datetime import datetime, timedelta
-from pathlib import Path
 from typing import Any
 from uuid import uuid4
 
@@ -29,11 +28,10 @@ from shared.stores.cosmos import CosmosStore
 from shared.stores.cosmos_account import Account, open_client, open_container
 from shared.stores.memory import MemoryStore
 from shared.stores.table import TableStore
+from tests.support.topology import SHOP_TOPOLOGY
 
 from .azure_services import AZURE, AzureServices, Place
 from .closing import closing
-
-TOPOLOGY = Path(__file__).parents[2] / "topology.json"
 
 
 class ShiftedClock(SystemClock):
@@ -118,7 +116,7 @@ async def database(azure: AzureServices | None) -> AsyncIterator[Database]:
         if azure:
             server, place = None, azure.cosmos
         else:
-            server = await exits.enter_async_context(Cosmos.serving(topology=TOPOLOGY))
+            server = await exits.enter_async_context(Cosmos.serving(topology=SHOP_TOPOLOGY))
             place = Place(Account.from_connection_string(server.connection_string), "retail")
         client = await exits.enter_async_context(open_client(place.connection))
         container = await open_container(client, place.name, "orders", partition_key_path="/orderId")

@@ -24,8 +24,9 @@ from shared.idempotency import (
 )
 from shared.stores.cosmos import CosmosStore
 from shared.stores.cosmos_account import Account, open_client, open_container
+from tests.support.topology import SHOP_TOPOLOGY
 
-from .conftest import TOPOLOGY, Database, Subject
+from .conftest import Database, Subject
 
 pytestmark = pytest.mark.asyncio(loop_scope="package")
 
@@ -227,7 +228,7 @@ async def test_a_read_without_a_response_is_transient(
 
 async def test_the_same_client_recovers_after_an_outage(tmp_path: Path, unused_tcp_port: int) -> None:
     """During the outage, commits raise `Doubtful` (result unknown) and reads raise `TransientFailure`."""
-    serving = functools.partial(Cosmos.serving, port=unused_tcp_port, db=tmp_path / "db", topology=TOPOLOGY)
+    serving = functools.partial(Cosmos.serving, port=unused_tcp_port, db=tmp_path / "db", topology=SHOP_TOPOLOGY)
     async with AsyncExitStack() as stack:
         async with serving() as server:
             account = Account.from_connection_string(server.connection_string)

@@ -13,7 +13,8 @@ from local.cosmos.faults import Fault
 from shared.idempotency import Create, TransientFailure, Upsert
 from shared.stores.cosmos_account import Account, open_client, open_container
 from shared.stores.cosmos_paging import Query
-from tests.contract.conftest import TOPOLOGY, Database
+from tests.contract.conftest import Database
+from tests.support.topology import SHOP_TOPOLOGY
 
 pytestmark = pytest.mark.asyncio(loop_scope="package")
 
@@ -24,7 +25,7 @@ EPOCH, FUTURE = datetime(1970, 1, 1, tzinfo=UTC), datetime(2100, 1, 1, tzinfo=UT
 async def own() -> AsyncIterator[Database]:
     """Start a database that no other test uses."""
     async with (
-        Cosmos.serving(topology=TOPOLOGY) as server,
+        Cosmos.serving(topology=SHOP_TOPOLOGY) as server,
         open_client(Account.from_connection_string(server.connection_string)) as client,
     ):
         yield Database(server, client, await open_container(client, "retail", "orders", partition_key_path="/orderId"))

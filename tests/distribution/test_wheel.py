@@ -19,6 +19,7 @@ from packaging.utils import canonicalize_name
 from local.cosmos import Cosmos
 from tests.support.examples import LOCK_TOKEN
 from tests.support.settlement_service import serving
+from tests.support.topology import SHOP_TOPOLOGY
 
 from .conftest import APPS, ROOT, build, run
 
@@ -157,7 +158,7 @@ async def test_rejected_message_is_never_completed_by_an_auto_completing_trigger
     # Link the installed package into the app's folder, so that the app imports it instead of the checkout. The checkout
     # is on the path only for `tests.support.run_in_worker`.
     (tmp_path / installed.name).symlink_to(installed)
-    async with Cosmos.serving(topology=ROOT / "topology.json") as cosmos, serving() as service:
+    async with Cosmos.serving(topology=SHOP_TOPOLOGY) as cosmos, serving() as service:
         host, port = service.address.split(":")
 
         async def failure(function: str, *arguments: str) -> str | None:
