@@ -164,3 +164,14 @@ def test_the_shops_subscriptions_are_deleted_only_in_a_known_namespace(tmp_path,
     subscriptions = json.loads((ROOT / "topology.json").read_text())["topics"]["order-events"]["subscriptions"]
     ids = [f"/namespace/topics/order-events/subscriptions/{name}" for name in subscriptions]
     assert words == (["login", "resource", "delete", "--ids", *ids] if is_known else ["login"])
+
+
+@pytest.mark.parametrize("failing", [None, "az", "azd", "sh"])
+@pytest.mark.parametrize("section", [("README.md", "Run and deploy the sample"), ("deploying.md", "Updating")])
+def test_core_tools_publishes_only_after_every_earlier_step_has_succeeded(tmp_path, section, failing):
+    [recipe] = [lines for lines in blocks(*section) if "func azure" in lines[-1]]
+    programs = {"az": "true", "azd": "echo shop", "sh": "true", "func": 'echo "$@"'}
+    functions = [f"{name}() {{ {'false' if name == failing else body}; }}" for name, body in programs.items()]
+
+    output = User(tmp_path, {}, {}).start("\n".join(functions + recipe), {}, exit_code=1 if failing else 0)
+    assert output == ("" if failing else "azure functionapp publish shop --python --no-build\n")
