@@ -8,12 +8,8 @@ from collections.abc import Iterator, Mapping
 
 from .. import settings_file
 from ..host.app_settings import AppSettings
-from ..stack import WELL_KNOWN
-from ..stack.isolation import excluded
+from ..stack.isolation import excluded, isolated
 from .plan import Plan
-
-_MOCK_PROVIDER = f"http://127.0.0.1:{WELL_KNOWN.payments}"
-"""The sample's `PaymentsUrl` in local.settings.example.json."""
 
 
 def placeholders(plan: Plan, settings: Mapping[str, str]) -> dict[str, str]:
@@ -39,11 +35,11 @@ def placeholder_notices(plan: Plan, added: Mapping[str, str], in_file: Mapping[s
             yield f'{function} is still disabled. Once {name} has your value, delete the line "{switch}" from {file}.'
         elif name in added:
             yield f"{name} is not set, so {function} gets its default from topology.json."
-        elif name == "PaymentsUrl" and in_file.get(name) == _MOCK_PROVIDER:
-            yield (
-                f"{function} needs the mock payment provider at {_MOCK_PROVIDER}, which dev does not start. "
-                f'Delete the line "{name}" from {file}, or use `make up`.'
-            )
+
+
+def replacements(plan: Plan, variables: Mapping[str, str]) -> dict[str, str]:
+    """Return the variables that take a placeholder's place, because the terminal of `func start` may lack them."""
+    return isolated({name: variables[name] for name, _, _ in _requirements(plan) if name in variables}, {})
 
 
 def _requirements(plan: Plan) -> Iterator[tuple[str, str, str]]:

@@ -3,17 +3,16 @@
 import pytest
 
 from local import settings_file
-from local.dev.placeholders import placeholder_notices, placeholders
+from local.dev.placeholders import placeholder_notices, placeholders, replacements
 from local.dev.plan import Plan
 from local.dev.server import missing_settings_advice
-from tests.support.dev import ROOT
 
 ENTRY = {"default": "https://mail.invalid", "requiredBy": ["mail"]}
 SWITCH = "AzureWebJobs.mail.Disabled"
 
 
-def plan_with(entries, required="Url"):
-    return Plan({"deployment": {"appSettings": entries}}, {}, [], [required])
+def plan_with(entries):
+    return Plan({"deployment": {"appSettings": entries}}, {}, [], ["Url"])
 
 
 def test_the_printed_json_is_a_valid_settings_file(tmp_path):
@@ -60,7 +59,6 @@ def test_any_other_setting_stays_missing(entries):
     assert placeholders(plan_with(entries), {}) == {}
 
 
-def test_a_copy_of_the_example_settings_is_told_that_no_payment_provider_runs():
-    example = settings_file.read_values(ROOT / "local.settings.example.json")
-    [notice] = placeholder_notices(plan_with({"PaymentsUrl": ENTRY}, "PaymentsUrl"), {}, example)
-    assert 'Delete the line "PaymentsUrl"' in notice
+def test_no_other_variable_is_written_into_the_file_for_func():
+    plan = Plan({"deployment": {"appSettings": {"Url": ENTRY}}}, {}, [], ["Url", "ApiKey"])
+    assert replacements(plan, {"Url": "mine", "ApiKey": "secret"}) == {"Url": "mine"}
