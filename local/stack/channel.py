@@ -6,7 +6,7 @@ from typing import Any
 
 import aiohttp
 
-CONTROL_SECONDS = 10.0
+CONTROL_SECONDS = 60.0
 """Control calls answer from memory; one that takes longer than this will not answer."""
 
 
