@@ -67,6 +67,7 @@ def test_the_ledger_has_its_released_keys_and_shows_that_work_was_repeated(finis
         assert set(ledger[section] if section else ledger) == set(keys.split())
     assert ledger["documents"] == ledger["expected"]
     assert ledger["payments"]["orders"] == ledger["documents"]["order"] + ledger["web"]["orders"] == 27
+    assert ledger["dropped_by_broker"] > 0
     assert ledger["deliveries"] > ledger["sent"] - ledger["dropped_by_broker"]
     assert ledger["prices"]["delivered"] >= 2 * ledger["prices"]["sent"] > 0
     assert ledger["events"]["delivered"] > ledger["events"]["sent"]

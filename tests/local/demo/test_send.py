@@ -5,7 +5,6 @@ import json
 import os
 import re
 import runpy
-import socket
 import sys
 from pathlib import Path
 from unittest.mock import AsyncMock
@@ -17,17 +16,11 @@ from local.demo.send import main, resending_advice, send
 from local.demo.topology import TOPOLOGY, Topology
 from local.stack import Stack, whereabouts
 from local.stack.whereabouts import published, read
-
-
-@pytest.fixture
-def refusing_proxy():
-    with socket.socket() as reserved:
-        reserved.bind(("127.0.0.1", 0))
-        yield f"http://127.0.0.1:{reserved.getsockname()[1]}"
+from tests.support.proxy import refusing_proxy
 
 
 async def test_what_was_sent_is_shown_with_what_became_of_it(
-    tmp_path: Path, capsys: pytest.CaptureFixture[str], refusing_proxy: str
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     """Sent again, everything is dropped or absorbed, and nothing changes."""
     file = tmp_path / "settings.json"
@@ -37,9 +30,11 @@ async def test_what_was_sent_is_shown_with_what_became_of_it(
         assert not file.exists()
         await send(where, 1000)
         first = capsys.readouterr().out
-        environment = {"PATH": os.environ["PATH"], "http_proxy": refusing_proxy}
-        curl = await asyncio.create_subprocess_shell(re.search("curl .*", first)[0], env=environment)
-        assert await curl.wait() == 0
+        with refusing_proxy() as (url, requests):
+            environment = {"PATH": os.environ["PATH"], "http_proxy": url}
+            curl = await asyncio.create_subprocess_shell(re.search("curl .*", first)[0], env=environment)
+            assert await curl.wait() == 0
+        assert requests == []
         await send(where, 1000, again=True)
         second = capsys.readouterr().out
         written, after_duplicate = await order_versions(where)
@@ -77,11 +72,11 @@ def test_the_advice_uses_the_detection_window_of_the_orders_queue(window, text, 
 
 
 @pytest.mark.parametrize("command", ["local.demo.send", "local.demo.duplicate_check"])
-def test_a_command_bypasses_the_proxy_before_it_looks_for_the_stack(command, refusing_proxy, monkeypatch):
+def test_a_command_bypasses_the_proxy_before_it_looks_for_the_stack(command, monkeypatch):
     def read_no_further():
         raise LookupError(os.environ.get("no_proxy"))
 
-    monkeypatch.setattr(os, "environ", {"http_proxy": refusing_proxy})
+    monkeypatch.setattr(os, "environ", {"http_proxy": "http://proxy.invalid"})
     monkeypatch.setattr("sys.argv", [command])
     monkeypatch.setattr("local.demo.shop.require_whole_shop", AsyncMock())
     monkeypatch.setattr(whereabouts, "read", read_no_further)

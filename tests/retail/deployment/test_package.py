@@ -28,6 +28,7 @@ from tests.infra.tree import ROOT
 FUNCIGNORE = (ROOT / ".funcignore").read_text().splitlines()
 TOOLS = {"azd": azd_ignores(FUNCIGNORE), "Core Tools": core_tools_ignores(FUNCIGNORE)}
 DEPLOYED = {"function_app.py", "host.json", "idempotent_consumers.py", "requirements.txt", "shared", "topology.json"}
+LIBRARY_FOLDERS = {"bench", "docs", "infra", "local", "ops", "tests"}
 ADDED_BY_HOOKS = {".python_packages", "__pycache__"}
 """The folders that the scripts infra/hooks/package.* create."""
 LEFTOVERS = [
@@ -43,7 +44,7 @@ def test_package_contains_only_the_app(tool):
     """Any new top-level file but a Python module fails this test until it is added to `DEPLOYED` or to .funcignore."""
     packaged = {Path(name).parts[0] for name in kept(TOOLS[tool])} - ADDED_BY_HOOKS
     modules = {name for name in packaged if name.endswith(".py") or (ROOT / name / "__init__.py").exists()}
-    assert packaged == DEPLOYED | modules
+    assert packaged == DEPLOYED | (modules - LIBRARY_FOLDERS)
 
 
 @pytest.mark.parametrize("tool", TOOLS)
