@@ -163,7 +163,8 @@ class Demo:
             for scenario in self._enabled:
                 say(f"\n{scenario.name}\n{reports[scenario].table()}")
             say(f"\n{telemetry.table(self._metrics, self._kills)}\n")
-            say(f"Output of `python -m ops status` before shutdown (try it with `make up`)\n{self._operator_status}")
+            say("Output of `idempotent-consumers status` before shutdown (try it with `make up`)")
+            say(self._operator_status)
 
         summaries = {scenario.name: reports[scenario].summary for scenario in self._enabled}
         say(f"\n{summary_table(summaries)}\n")
@@ -193,8 +194,8 @@ class Demo:
 
 
 async def _operator_status(stack: Stack, settings_file: Path) -> str:
-    """The output of `python -m ops status`."""
-    command = module("ops", "--settings", str(settings_file), "status")
+    """The output of `idempotent-consumers status`."""
+    command = module("shared.cli", "--settings", str(settings_file), "status")
     columns = shutil.get_terminal_size(fallback=(120, 0)).columns
     environment = os.environ | {"OPS_COLUMNS": str(columns)}
     with published(stack, settings_file):
