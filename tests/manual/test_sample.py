@@ -141,6 +141,7 @@ def test_the_package_is_imported_by_itself(azure):
         ("app.health()", "import httpx", "Error: .*httpx"),
         ("partition=orders.order_id_of", 'partition="customer_id"', "processed again"),
     ],
+    ids=["requirement", "key"],
 )
 def test_a_missing_requirement_or_a_changed_key_stops_the_deployment(azure, edit_app, old, new, error):
     edit_app(old, new)
