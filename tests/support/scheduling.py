@@ -7,6 +7,7 @@ from xdist.scheduler import LoadFileScheduling
 GROUPS = (
     "acceptance/test_(crashes|http|orders|outbox.py|payments|prices|replay|sessions|stock|stream)",
     "acceptance/test_fatal_messages",
+    "manual/test_sample",
     r"manual/.*\[[a-f]",  # about half of the guides
     "distribution/test_(install_to_deploy|getting_started)",
     "manual/",
