@@ -206,6 +206,7 @@ def _refresh(
     _print_refreshed(invocation, folder, written, repinned, steps)
     if infra and deploys_another_build:
         _point_out_local_source(invocation, folder, source)
+    _print_steps_left(invocation, steps)
 
 
 def _refresh_clone(invocation: Invocation, folder: Path) -> None:
@@ -223,6 +224,7 @@ def _refresh_clone(invocation: Invocation, folder: Path) -> None:
         )
     invocation.output.line(_MERGE)
     _print_refreshed(invocation, folder, written, repinned, steps)
+    _print_steps_left(invocation, steps)
 
 
 def _refresh_pins(folder: Path) -> tuple[list[str], list[str]]:
@@ -247,6 +249,10 @@ def _print_refreshed(
     output.line(f"Refreshed {_top_level(written)}." if written else "No file had to be refreshed.")
     if repinned:
         output.line(f"These pins now have the installed version: {', '.join(repinned)}")
+
+
+def _print_steps_left(invocation: Invocation, steps: list[str]) -> None:
+    output = invocation.output
     if steps:
         output.text("\nLeft to do:")
     for step in steps:
