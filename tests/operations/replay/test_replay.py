@@ -16,7 +16,7 @@ from shared.operations.replay.files import files_at
 from shared.operations.replay.journal import Journal
 from shared.operations.replay.lines import LineReader
 from shared.operations.replay.records import Damaged, Record
-from shared.operations.replay.replay import Replay, comparing
+from shared.operations.replay.replay import Replay, Stopped, comparing
 from shared.operations.replay.report import Report
 from shared.stores.memory import MemoryStore
 from tests.support.clock import ManualClock
@@ -81,6 +81,18 @@ async def test_missing_messages_are_processed_and_the_others_are_counted(shop: S
     assert not first.is_clean
     again = await shop.replay()
     assert (again.processed, again.duplicates, again.mismatches, again.read) == (0, 3, 1, 6)
+
+
+async def test_an_event_that_only_waited_is_not_listed_as_failed(shop: Shop) -> None:
+    shop.write("a.jsonl", ("1", {"shelf": "a"}), ("2", {}), ("3", {"shelf": "b"}))
+    consumer = dataclasses.replace(
+        shop.consumer(), stream=True, partition=lambda event: json.loads(event.body)["shelf"]
+    )
+    replay = Replay(consumer, lambda _: LineReader("hub", 2**20), Journal(None, "keep", dry_run=False))
+
+    with pytest.raises(Stopped):
+        await replay.run(list(files_at(shop.folder)), lambda *_: None)
+    assert [failure.reason for failure in replay.failures.listed] == ["Unfinished", "Failed", "Unfinished"]
 
 
 async def test_a_dry_run_writes_nothing(shop: Shop) -> None:
