@@ -2,13 +2,17 @@
 
 import asyncio
 import gc
+import gzip
 import json
 import weakref
+import zlib
 from contextlib import aclosing
 from decimal import Decimal
 from uuid import UUID
+from xml.etree import ElementTree
 
 import pytest
+from google.protobuf.timestamp_pb2 import Timestamp
 from pydantic import BaseModel
 
 from local.cosmos import Cosmos
@@ -138,6 +142,21 @@ async def test_a_validation_error_in_a_custom_parser_is_malformed(app, required_
     app.on_queue("q", parse=lambda delivery: Deposit.model_validate_json(delivery.body), **required_options)(deposit)
     outcome = await Harness(app).send("q", {"account_id": "a"})
     assert (outcome.reason, outcome.description) == (Reason.MALFORMED, "amount: Field required")
+
+
+@pytest.mark.parametrize(
+    ("decode", "expected"),
+    [
+        (gzip.decompress, "gzip"),
+        (zlib.decompress, "compressed data"),
+        (ElementTree.fromstring, "XML"),
+        (Timestamp.FromString, "protobuf"),
+    ],
+)
+async def test_a_decoders_error_in_a_custom_parser_is_malformed(app, required_options, decode, expected):
+    app.on_queue("q", parse=lambda delivery: decode(delivery.body), **required_options)(deposit)
+    outcome = await Harness(app).send("q", {"account_id": "a"})
+    assert (outcome.reason, outcome.description) == (Reason.MALFORMED, f"The body is not valid {expected}.")
 
 
 class Account(BaseModel):

@@ -1,0 +1,128 @@
+"""While an event cannot be identified, its whole batch waits. That wait must not harm the healthy events."""
+
+import asyncio
+from dataclasses import replace
+from datetime import timedelta
+from math import inf
+
+import pytest
+
+from shared.idempotency import Delivery, Holding, TransientFailure
+from shared.idempotency.retries import history
+from shared.stores.memory import MemoryStore
+from tests.support.effect_bench import LoopClock, virtual_time
+from tests.support.failing_app import ORDER, failing_app, history_of
+from tests.support.faulty_store import FaultyStore
+from tests.support.virtual_host import VirtualHost, now
+
+from .broker import consumer_of
+
+
+def hub(*, functions=(), parse=None, handler=None, **options):
+    """`parse` and `handler` take an event's number, and return the exception that this function raises, if any."""
+
+    def trip(function, n):
+        error_of = {"parse": parse, "handler": handler}.get(function)
+        if error_of and (error := error_of(n)):
+            raise error("It is down.")
+
+    return VirtualHost(failing_app("on_event_hub", ["parse", *functions], trip, **options))
+
+
+def events(numbers, orders=1):
+    return [{"order": f"o{1 + n % orders}", "n": n} for n in numbers]
+
+
+@virtual_time
+async def test_a_batch_waits_for_the_last_of_its_unreadable_events():
+    recovers_at = {1: 20, 2: 2}
+    host = hub(parse=lambda n: now() < recovers_at.get(n, 0) and RuntimeError)
+    await host.read_batch(events(range(4)))
+    assert await history_of(host.store) == [0, 1, 2, 3]
+
+
+@pytest.mark.parametrize("functions", [[], ["effect"]], ids=str)
+@virtual_time
+async def test_unreadable_events_are_parked_together_if_a_later_one_can_be_read(functions):
+    host = hub(functions=functions, parse=lambda n: n < 5 and RuntimeError)
+    assert await host.read_batch(events(range(6))) < 60
+    assert list(host.set_aside) == [0, 1, 2, 3, 4]
+    assert await history_of(host.store) == [5]
+
+
+@pytest.mark.parametrize(("error", "failing"), [(ConnectionError, 1), (RuntimeError, 4)])
+@virtual_time
+async def test_failures_at_the_end_of_a_batch_can_be_the_start_of_an_outage(error, failing):
+    host = hub(parse=lambda n: n >= 6 - failing and now() < 600 and error)
+    await host.read_batch(events(range(6)))
+    assert await history_of(host.store) == [0, 1, 2, 3, 4, 5]
+
+
+@pytest.mark.parametrize(
+    ("longest", "registry_is_back", "outage", "parked"),
+    [(3600, inf, range(3590, 3750), [5]), (180, 170, range(165, 230), [])],
+)
+@virtual_time
+async def test_the_wait_does_not_count_towards_the_limit_of_other_events(longest, registry_is_back, outage, parked):
+    host = hub(
+        parse=lambda n: n == 5 and now() < registry_is_back and TransientFailure,
+        handler=lambda n: n != 5 and int(now()) in outage and TransientFailure,
+        holding=Holding(longest=timedelta(seconds=longest)),
+    )
+    await host.read_batch(events(range(10), orders=3))
+    assert list(host.set_aside) == parked
+
+
+@virtual_time
+async def test_waiting_events_do_not_push_an_unreadable_one_out_of_the_history(monkeypatch):
+    monkeypatch.setattr(history, "_MAX_RECORDS", 100)
+    host = hub(parse=lambda n: n % 20 == 10 and RuntimeError)
+    batches = [events(range(first, first + 20), orders=4) for first in range(0, 220, 20)]
+
+    seconds = await asyncio.gather(*(host.read_batch(batch, within=240) for batch in batches))
+
+    assert max(seconds) < 120
+    assert sorted(host.set_aside) == list(range(10, 220, 20))
+
+
+@pytest.mark.parametrize("errors", [{0: KeyError, 2: TransientFailure}, dict.fromkeys(range(3), KeyError)], ids=str)
+@virtual_time
+async def test_an_event_is_not_parked_while_its_batch_can_still_apply_it(errors):
+    host = hub(handler=lambda n: now() < 600 and errors.get(n))
+    asyncio.get_running_loop().call_at(600, host.restart)
+
+    await host.read_batch([*events([0, 1]), {"order": "o2", "n": 2}])
+
+    assert 0 in await history_of(host.store)
+    assert host.set_aside == {}
+
+
+@virtual_time
+async def test_transient_types_apply_only_to_the_handler():
+    host = hub(parse=lambda n: n == 1 and FileNotFoundError, transient=[OSError])
+    assert await host.read_batch(events(range(3))) < 60
+    assert list(host.set_aside) == [1]
+
+
+@virtual_time
+async def test_a_batch_keeps_waiting_if_the_old_marker_of_a_recovered_event_cannot_be_read():
+    applied = []
+
+    async def handler(message, work):
+        applied.append(message["n"])
+
+    def partition(delivery):
+        if delivery.message_id == "0" and now() == 0:
+            raise RuntimeError("It is down.")
+        return ORDER
+
+    store = FaultyStore(MemoryStore("key", clock=LoopClock()))
+    store.on_read = [TransientFailure("503")] * 100
+    first, second = (Delivery(source="hub", message_id=str(n), body=b'{"n": %d}' % n) for n in range(2))
+    first = replace(first, legacy=((replace(first, message_id="old id"),),))
+
+    with pytest.raises(TransientFailure) as raised:
+        await consumer_of(handler, partition=partition, store=store, stream=True).consume_all([first, second])
+
+    assert raised.value.is_outage
+    assert applied == []

@@ -1,0 +1,173 @@
+"""Plays the Functions host and the senders for an app's only consumer, in memory and in virtual time.
+
+Unlike `Harness`, it delivers a message again until the real transport and retry policy have finished with it.
+"""
+
+import asyncio
+import json
+from contextlib import suppress
+from dataclasses import dataclass, replace
+from math import inf
+from types import SimpleNamespace
+
+import azure.functions as func
+from azure.functions.servicebus import ServiceBusMessage
+
+from shared.app import Adapters, Runtime
+from shared.stores.memory import MemoryStore
+from shared.testing.verifier.choices import seeded
+from shared.transports import event_hubs, http, service_bus, timer, webhooks
+from tests.support import event_batches
+from tests.support.effect_bench import LoopClock
+
+MAX_DELIVERIES = 100
+SENDER_PAUSE = 120
+SENDER_TRIES = 11
+"""With `SENDER_PAUSE`, an HTTP sender or a timer that catches up keeps trying for twenty minutes."""
+
+
+def now():
+    return asyncio.get_running_loop().time()
+
+
+@dataclass(frozen=True)
+class SetAside:
+    reason: str
+    at: float
+
+
+class VirtualHost:
+    """A message is a dict with its number `n`. A list of them is sent as one batch of CloudEvents."""
+
+    def __init__(self, app, *, store=None, telemetry=None, environment=None):
+        self.store = store or MemoryStore("order", clock=LoopClock())
+        self.set_aside = {}
+        """The parked and dead-lettered messages, by number."""
+        self._app = app
+        self._environment = environment or {}
+        self._adapters = Adapters(
+            store=lambda _: self.store,
+            parking=self,
+            telemetry=telemetry,
+            hook=None if telemetry else lambda _: None,
+            clock=LoopClock(),
+            random=seeded("host").random,
+            customize=_with_all_deliveries,
+        )
+        self.restart()
+
+    def restart(self):
+        """Give later invocations to a new worker."""
+        [self._declared] = Runtime(self._app, self._environment, self._adapters).consumers.values()
+
+    async def park(self, event):
+        n = int(event.delivery.message_id)
+        is_new = n not in self.set_aside
+        self.set_aside.setdefault(n, SetAside(event.reason, now()))
+        return is_new
+
+    async def read_batch(self, events, *, within=6 * 3600):
+        """Retry a hub's batch until it returns. Return the seconds that it took, or infinity."""
+        sent = [event_batches.Sent(body=_body(event), message_id=str(event["n"])) for event in events]
+        batch = event_batches.batch(*sent, first=events[0]["n"])
+        began = now()
+        retries = 0
+
+        while now() - began < within:
+            worker = self._declared
+            with suppress(Exception):
+                await event_hubs.consume(worker, batch, event_batches.context(retries))
+                return now() - began
+            await asyncio.sleep(min(2**retries, 60))
+            retries = retries + 1 if worker is self._declared else 0
+        return inf
+
+    async def deliver(self, message, session=None):
+        """Deliver a Service Bus message until it is completed or dead-lettered."""
+        settlement = _Settlement()
+        sent_at = LoopClock().now()
+        numbers = numbers_in(message)
+
+        for count in range(1, MAX_DELIVERIES + 1):
+            received = ServiceBusMessage(
+                body=_body(message),
+                content_type=_content_type(message),
+                message_id=str(numbers[0]),
+                session_id=session,
+                delivery_count=count,
+                enqueued_time_utc=sent_at,
+                application_properties={},
+                user_properties={},
+            )
+            with suppress(Exception):
+                await service_bus.consume(self._declared, received, settlement)
+            if settlement.is_completed:
+                return
+            if settlement.reason:
+                break
+        self.set_aside |= dict.fromkeys(numbers, SetAside(settlement.reason or "MaxDeliveryCountExceeded", now()))
+
+    async def post(self, message):
+        """Repeat a request until it succeeds or its sender gives up. Return the last status."""
+        headers = {"idempotency-key": str(numbers_in(message)[0]), "content-type": _content_type(message)}
+        request = func.HttpRequest("POST", "/api/steps", headers=headers, body=_body(message))
+        consume = http.consume if isinstance(self._declared, http.HttpConsumer) else webhooks.consume
+
+        for _ in range(SENDER_TRIES):
+            response = await consume(self._declared, request)
+            if response.status_code < 500 and "Retry-After" not in response.headers:
+                break
+            await asyncio.sleep(SENDER_PAUSE)
+        return response.status_code
+
+    async def fire(self, due):
+        """Run a timer once. Return whether its invocation succeeded."""
+        run = SimpleNamespace(past_due=False, schedule_status={"Next": due.isoformat()})
+        with suppress(Exception):
+            await timer.consume(self._declared, run)
+            return True
+        return False
+
+    async def catch_up(self):
+        """Run a timer with `due=` on its schedule. Return whether one of the runs succeeded."""
+        for _ in range(SENDER_TRIES):
+            with suppress(Exception):
+                await timer.catch_up(self._declared)
+                return True
+            await asyncio.sleep(SENDER_PAUSE)
+        return False
+
+
+class _Settlement:
+    is_completed = False
+    reason = None
+
+    async def complete(self, _token):
+        self.is_completed = True
+
+    async def dead_letter(self, _token, reason, _description):
+        self.reason = reason
+
+    async def abandon(self, _token): ...
+
+    async def renew_session(self, _session): ...
+
+
+def numbers_in(message):
+    return [event["n"] for event in message] if isinstance(message, list) else [message["n"]]
+
+
+def _with_all_deliveries(_declaration, consumer):
+    line = getattr(consumer, "line", None)
+    return replace(consumer, line=replace(line, max_deliveries=MAX_DELIVERIES)) if line else consumer
+
+
+def _content_type(message):
+    return "application/cloudevents-batch+json" if isinstance(message, list) else "application/json"
+
+
+def _body(message):
+    if isinstance(message, list):
+        envelope = {"specversion": "1.0", "source": "shop", "type": "step"}
+        message = [envelope | {"id": str(event["n"]), "data": event} for event in message]
+    return json.dumps(message).encode()
