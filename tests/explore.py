@@ -20,6 +20,7 @@ def searches():
         ["-m", "tests.simulation", "--schedules", "5000", "--seed"],
         ["-m", "tests.simulation.generated", "--schedules", "2000", "--seed"],
         ["-m", "tests.simulation.serial", "--schedules", "3000", "--seed"],
+        ["-m", "tests.simulation.hubs", "--schedules", "500", "--seed"],
         ["-m", "tests.simulation.sessions", "--schedules", "100", "--seed"],
         ["-m", "tests.simulation.relay", "--schedules", "50", "--seed"],
     ]
