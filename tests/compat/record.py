@@ -81,18 +81,26 @@ async def new_project(tree):
 
 
 async def keyed_project(tree):
-    """Return an app with key functions, and the topology.json in which the release recorded their digests."""
+    """Return an app with key functions, the topology.json with their digests, and the record of its provisioning."""
     project = tree / "keyed"
     write_files(project, {"function_app.py": _KEYED_APP})
     await run(sys.executable, "-m", "ops", "topology", cwd=project, PYTHONPATH=str(tree))
-    return {f"keyed/{name}": (project / name).read_text() for name in ("function_app.py", "topology.json")}
+    files = {f"keyed/{name}": (project / name).read_text() for name in ("function_app.py", "topology.json")}
+
+    shutil.copytree(tree / "infra", project / "infra")
+    shutil.copy(tree / ".python-version", project)
+    return files | {"keyed/PROVISIONED": provisioned(project)}
+
+
+def provisioned(project):
+    template = compile_bicep(project / "infra/main.bicep")
+    return Deployment(template, environmentName="dev", location="westeurope").outputs["PROVISIONED"]["value"]
 
 
 def provisioning(tree):
     """Return the record of the sample's provisioning, and the template that writes a subscription's rules."""
-    deployment = Deployment(compile_bicep(tree / "infra/main.bicep"), environmentName="dev", location="westeurope")
     template = "infra/modules/subscription.bicep"
-    return {"PROVISIONED": deployment.outputs["PROVISIONED"]["value"], template: (tree / template).read_text()}
+    return {"PROVISIONED": provisioned(tree), template: (tree / template).read_text()}
 
 
 def extend_snapshot(released):

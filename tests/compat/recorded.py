@@ -4,7 +4,18 @@ import json
 from functools import cache
 from pathlib import Path
 
-RELEASES = ("ac9d40a", "69464a0", "cd1b625", "59d0c65", "19597088", "0cb2e3e3", "962061fe", "2a3c7a21", "fd0fcb57")
+RELEASES = (
+    "ac9d40a",
+    "69464a0",
+    "cd1b625",
+    "59d0c65",
+    "19597088",
+    "0cb2e3e3",
+    "962061fe",
+    "2a3c7a21",
+    "fd0fcb57",
+    "5b8ac02e",
+)
 HERE = Path(__file__).parent
 ROOT = HERE.parents[1]
 SNAPSHOT = HERE / "public.json"

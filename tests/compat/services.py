@@ -18,14 +18,18 @@ from local.stack.launcher import Launcher
 
 _BROKER = "Endpoint=sb://127.0.0.1:1/;SharedAccessKeyName=app;SharedAccessKey=a2V5"
 _NEVER_CALLED = {"ServiceBusConnection": _BROKER, "EventHubConnection": _BROKER, "PaymentsUrl": "http://127.0.0.1:1"}
-_MORE_CONTAINERS = {"rooms": {"partitionKeyPath": "/hotelId:number"}, "users": {"partitionKeyPath": "/tenant,/user"}}
+_MORE_CONTAINERS = {
+    "rooms": {"partitionKeyPath": "/hotelId:number"},
+    "users": {"partitionKeyPath": "/tenant,/user"},
+    "parcels": {"partitionKeyPath": "/parcel", "indexedPaths": ["/unsent/?"]},
+}
 
 
 @asynccontextmanager
 async def running(topology_text, folder):
     """Start local Cosmos DB and Azurite without data, and yield the app settings that connect to them.
 
-    The containers in `topology_text` are created, plus those that the test app in decorated.py needs.
+    The containers in `topology_text` are created, plus those that decorated.py and waiting_app.py need.
     """
     content, topology = json.loads(topology_text), folder / "services.json"
     topology.write_text(json.dumps(content | {"containers": content["containers"] | _MORE_CONTAINERS}))

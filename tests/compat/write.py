@@ -43,6 +43,7 @@ SINCE_0_5 = Path("shared/operations/platforms.py").is_file()
 SINCE_0_6 = Path("shared/idempotency/ordering/backlog.py").is_file()
 SINCE_0_7 = Path("shared/app/once/resubmitted.py").is_file()
 SINCE_0_8 = Path("shared/app/invocation_id.py").is_file()
+SINCE_0_9 = Path("shared/relay/fan_out.py").is_file()
 REPLAY = """
 import runpy, sys
 from contextlib import suppress
@@ -112,6 +113,9 @@ async def write(folder):
         await write_once_outputs()
     if SINCE_0_8:
         await write_scheduled_message(program)
+    if SINCE_0_9:
+        await write_unknown_types()
+        await write_waiting_messages()
     await lot.close()
     await app.close()
 
@@ -357,6 +361,33 @@ async def write_scheduled_message(program):
         assert await send(runtime, step("scheduled", "invoiced")) == [lib.Processed(None)]
         await runtime.relays["orders"].relay(await program.unsent("scheduled"))
     assert not await program.unsent("scheduled")
+
+
+async def write_unknown_types():
+    from steps_app import LONG_SESSION, TYPES, create_typed_app, send, step
+
+    from shared.app import Runtime
+
+    steps = [step(f"meant as {subject}", "first", subject="Unknown") for subject in TYPES]
+    steps += [step("long", name, subject="Unknown") for name in LONG_SESSION]
+    async with aclosing(Runtime(create_typed_app(), os.environ)) as runtime:
+        outcomes = await send(runtime, *steps)
+    assert set(map(word, outcomes)) == {"Malformed"}, outcomes
+
+
+async def write_waiting_messages():
+    """Leave a message that the broker has refused, and two that wait behind it."""
+    from waiting_app import app, publish
+
+    from shared.app import Adapters, Runtime
+    from shared.relay.sender import SendingRefused, SendRefusal
+
+    refusal = SendingRefused(SendRefusal.TOO_LARGE, "The message is too large.")
+    sender = SimpleNamespace(send=AsyncMock(side_effect=refusal), close=AsyncMock())
+    async with aclosing(Runtime(app, os.environ, Adapters(clock=Clock(), sender=lambda _: sender))) as runtime:
+        for text in ("1", "2", "3"):
+            await publish(runtime, text)
+    sender.send.assert_awaited_once()
 
 
 def write_journal(folder):
