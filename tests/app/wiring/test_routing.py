@@ -207,6 +207,26 @@ async def test_a_type_reaches_its_handler_from_a_text_or_a_binary_property(on, s
     assert isinstance(await send("1", "Deposited"), Duplicate)
 
 
+@pytest.mark.parametrize("options", [{}, {"subject": "Deposited"}], ids=str)
+@pytest.mark.parametrize(("on", "source"), [("queue", "ledger"), ("event_hub", "ledger"), ("subscription", "events")])
+async def test_a_type_is_ignored_in_a_text_or_a_binary_property(on, source, options):
+    harness = Harness(declare(new_app(), deposited, on, subject_from=TYPE, ignore=["Declined"], **options))
+
+    for kind in ("Declined", b"Declined"):
+        assert isinstance(await harness.send(source, BODY, properties={"type": kind}), Ignored)
+    assert await harness.send(source, BODY, properties={"type": b"Deposited"}) == Processed(500)
+
+
+async def test_a_text_that_looks_like_base64_is_not_decoded_for_a_pattern():
+    harness = Harness(declare(new_app(), deposited, subject_from=TYPE, ignore=["Dep*"]))
+    assert await harness.send("ledger", BODY, properties={"type": DEPOSITED_IN_BASE64}) == Processed(500)
+
+
+async def test_a_subject_in_base64_wins_over_its_ignored_text():
+    app = declare(new_app(), deposited, subject=DEPOSITED_IN_BASE64, subject_from=TYPE, ignore=["Deposited"])
+    assert await Harness(app).send("ledger", BODY, properties={"type": b"Deposited"}) == Processed(500)
+
+
 @pytest.mark.parametrize(
     ("options", "balances"), [({"subject": DEPOSITED_IN_BASE64}, [-500]), ({"ignore": [DEPOSITED_IN_BASE64]}, [])]
 )
