@@ -143,10 +143,17 @@ def _field_names(message_type: Any) -> frozenset[str]:
         return frozenset()
     names: list[object] = []
     for node in _nodes(schema):
-        names += [node.get("name"), node.get("validation_alias")]
+        names += [node.get("name"), *_alias_steps(node.get("validation_alias"))]
         if isinstance(fields := node.get("fields"), dict):
             names += fields
     return frozenset(name for name in names if isinstance(name, str))
+
+
+def _alias_steps(alias: object) -> list[object]:
+    """Flatten an alias. In a core schema, an `AliasPath` is a list of steps, and `AliasChoices` is a list of paths."""
+    if isinstance(alias, list):
+        return [step for part in alias for step in _alias_steps(part)]
+    return [alias]
 
 
 def _nodes(schema: object) -> Iterator[dict[str, Any]]:

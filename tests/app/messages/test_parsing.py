@@ -10,7 +10,17 @@ from uuid import UUID
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
-from pydantic import AfterValidator, AliasPath, BaseModel, BeforeValidator, Field, RootModel, StrictInt, model_validator
+from pydantic import (
+    AfterValidator,
+    AliasChoices,
+    AliasPath,
+    BaseModel,
+    BeforeValidator,
+    Field,
+    RootModel,
+    StrictInt,
+    model_validator,
+)
 
 from shared import Malformed
 from shared.app.messages.parsing import body_parser, encode_body
@@ -185,3 +195,20 @@ def test_validation_errors_name_fields_but_no_content():
     description = raised.value.description
     assert {each.split(":")[0] for each in description.split("; ")} == {"Id", "counts.*", "checked", "method", "body"}
     assert "Z" not in description
+
+
+@pytest.mark.parametrize(
+    ("alias", "body", "path"),
+    [
+        (AliasChoices("fees", "Fees"), b'{"Fees": {"Ada": "x"}}', "Fees.*"),
+        (AliasPath("Lines", 0, "Fees"), b'{"Lines": [{"Fees": {"Ada": "x"}}]}', "Lines.0.Fees.*"),
+        (AliasChoices("fees", AliasPath("Line", "Fees")), b'{"Line": {"Fees": {"Ada": "x"}}}', "Line.Fees.*"),
+    ],
+)
+def test_an_error_names_an_alias_and_hides_the_keys_of_a_dict(alias, body, path):
+    class Invoice(BaseModel):
+        fees: dict[str, int] = Field(validation_alias=alias)
+
+    with pytest.raises(Malformed) as raised:
+        body_parser(Invoice)(body)
+    assert str(raised.value).startswith(f"{path}: ")

@@ -241,6 +241,21 @@ async def test_find_returns_a_match_behind_many_documents_that_earlier_events_ha
     assert (await bench.consumer().consume_all(batch))[-1] == Processed(["e"])
 
 
+@pytest.mark.parametrize(("limit", "can_be_raised"), [(999, True), (1000, False)])
+async def test_find_advises_a_higher_limit_only_if_there_is_one(limit, can_be_raised):
+    async def handler(message, work):
+        await work.find(limit=limit)
+
+    bench = Bench(handler=handler)
+    bench.store.find = bench.memory.find
+    for number in range(limit + 1):
+        await bench.memory.commit("1", [Create(str(number), {})])
+
+    rejected = await bench.consumer().consume(delivery({}))
+    assert rejected.reason is Reason.TOO_LARGE
+    assert ("raise its limit" in rejected.description) == can_be_raised
+
+
 @virtual_time
 async def test_no_commit_rests_on_a_deleted_document_that_it_creates_again():
     race = Race("guard a, delete a", a=pot(7))

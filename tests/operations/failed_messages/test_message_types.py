@@ -18,6 +18,7 @@ from shared.idempotency import (
     BodyField,
     Delivery,
     Header,
+    Ignored,
     Reason,
     Replace,
     UnitOfWork,
@@ -240,3 +241,9 @@ async def test_explain_follows_a_consumers_own_key_or_says_that_it_cannot(hotel)
     sent = Unsent.read(document.whole, partition="uploads", etag=document.etag).sent(datetime.now(UTC))
     await store.commit("uploads", [Replace(outbox.id, sent, document.etag)])
     assert "Not checked: whether readings processed 1 of" in str((await hotel.cli.json("explain", "m"))["notes"])
+
+
+async def test_explain_allows_for_an_ignored_message(hotel):
+    delivery = Delivery(source="jobs", message_id="m", subject="Debugged", body=BODY.encode())
+    assert isinstance(await hotel.services.consumers["jobs"].consumer.consume(delivery), Ignored)
+    assert "was ignored" in (await hotel.cli("explain", "m")).out
