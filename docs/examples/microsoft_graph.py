@@ -6,7 +6,7 @@ setting `GraphClientState`. The secret is part of the body, so it is also saved 
 
 One request holds several notifications, so the first handler publishes each to a queue. The second handler then counts
 each new mail once, whichever request it came in. A notification of another resource, such as a calendar event, is
-dead-lettered with its type.
+dead-lettered with its type. So is one that reports no known change, such as the lifecycle notification `missed`.
 """
 
 import hashlib
@@ -45,11 +45,15 @@ def has_client_state(request: func.HttpRequest) -> bool:
 )
 async def split_notifications(notifications: dict[str, Any], work: UnitOfWork) -> None:
     for notification in notifications["value"]:
-        if notification.get("changeType") == "created":
+        change = notification.get("changeType")
+        if change == "created":
             resource = notification["resourceData"]
             kind = resource.get("@odata.type", "unknown").lower()  # Graph's capitalisation varies.
             body = {"subscription": notification["subscriptionId"], "id": resource["id"]}
             work.publish(new_mail.message(body, subject=kind))
+        elif change not in ("updated", "deleted"):
+            without_secret = notification | {"clientState": None}
+            work.publish(new_mail.message(without_secret, subject=notification.get("lifecycleEvent", "unknown")))
 
 
 @app.on_queue(

@@ -3,6 +3,7 @@
 import json
 import logging
 import re
+from functools import partial
 from types import SimpleNamespace
 
 import azure.functions as func
@@ -84,7 +85,8 @@ def page(tmp_path, monkeypatch):
     page.applied = lambda: file.read_text().split()
     page.failed = []
     page.set_aside = page.failed.append
-    with Harness(page.app):
+    page.harness = Harness(page.app)
+    with page.harness:
         yield page
 
 
@@ -109,6 +111,22 @@ def test_a_batch_continues_after_an_item_without_an_id_and_a_refused_one(page, f
     getattr(page, function)(BATCHES[function](["first", None, "a/refused", "last", "first"]))
     assert page.applied() == ["first", "last"]
     assert [b"a/refused" in item for item in page.failed] == [True]
+    assert [parked.reason for parked in page.harness.rejected()] == ["NoStableKey"]
+
+
+@pytest.mark.parametrize("content", [b"{'id': 1}", b"\xff", b"[]", b""])
+@pytest.mark.parametrize(
+    ("function", "item"),
+    [
+        ("read_batch", func.EventHubEvent),
+        ("read_clicks", KafkaEvent),
+        ("read_returns", partial(ServiceBusMessage, message_id="m", application_properties={}, user_properties={})),
+    ],
+)
+def test_a_batch_parks_an_unreadable_item_and_continues(page, function, item, content):
+    getattr(page, function)([item(body=content), item(body=body("last"))])
+    assert page.applied() == ["last"]
+    assert len(page.harness.rejected()) == 1
 
 
 @pytest.mark.parametrize("function", BATCHES)

@@ -158,6 +158,18 @@ async def test_graph_notifications_count_once_in_any_batch_and_need_the_client_s
     assert (await total(harness, graph), harness.rejected()) == (3, [])
 
 
+@pytest.mark.parametrize(("fields", "kind"), [({"lifecycleEvent": "missed"}, "missed"), ({}, "unknown")])
+async def test_a_graph_notification_without_a_change_is_rejected_without_its_secret(fields, kind):
+    harness = harness_for(graph)
+    notification = {"subscriptionId": "s", "clientState": "secret"} | fields
+    await harness.request("POST", "webhooks/graph", {"value": [notification]})
+
+    [rejected] = harness.rejected()
+    [published] = harness.published("new-mail")
+    assert repr(kind) in rejected.description
+    assert b"secret" not in published.body
+
+
 @pytest.mark.parametrize("send", [stripe, bank, github])
 async def test_a_wrong_signature_does_not_use_up_the_id(send):
     harness = harness_for(send)
