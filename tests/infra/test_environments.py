@@ -203,6 +203,26 @@ def test_a_renamed_database_is_stopped_without_the_history(azure, shop):
     assert "from the database 'shop' to 'market'" in shop.refusal("azd provision")
 
 
+def test_a_move_beside_the_old_entry_is_stopped_and_so_is_its_rollback(checkout):
+    """Only the key records show these moves, so the templates must pass them on to the hook."""
+    shop = checkout("shop")
+
+    def use_the_last_of(*names):
+        containers = dict.fromkeys(names, CONTAINERS["orders"])
+        keys = {"add": {"container": names[-1]}}
+        topology = {"database": "shop", "containers": containers, "deployment": {"keys": keys}}
+        (shop.folder / "topology.json").write_text(json.dumps(topology))
+
+    use_the_last_of("orders")
+    shop.run("azd provision")
+
+    for names, move in ((["orders", "sales"], "'orders' to 'sales'"), (["orders"], "'sales' to 'orders'")):
+        use_the_last_of(*names)
+        refusal = shop.refusal("azd up")
+        assert move in refusal
+        shop.run(advice(refusal, "azd env set ALLOW_UNSET"), "azd provision")
+
+
 @pytest.mark.parametrize("situation", ["a second machine", "a pipeline", "no history", "no tag", "an existing account"])
 def test_the_same_names_pass_when_they_move_into_settings_and_afterwards(azure, shop, checkout, situation):
     variables = {"DATABASE": "shop", "ORDERS": "orders"}

@@ -7,6 +7,8 @@ from pathlib import Path
 
 import pytest
 
+from shared.app.once.declaration import DEFAULT_TABLE
+
 from .resource_manager import DATABASES, HISTORY, SETTINGS
 from .test_drift import COSMOS, provision, record
 from .test_environments import advice
@@ -65,6 +67,8 @@ def change(azure, kind, way, name):
             prepare(azure, literal, topology(kind, name))
         case "in the code, beside the old entry":
             prepare(azure, literal, topology(kind, "old", name))
+        case "in a rollback":
+            prepare(azure, topology(kind, name, "old"), topology(kind, name))
         case "in a variable":
             prepare(azure, setting, setting, recorded="old", variable=name)
         case "in a variable, without the history":
@@ -90,6 +94,7 @@ def change(azure, kind, way, name):
 WAYS = (
     "in the code",
     "in the code, beside the old entry",
+    "in a rollback",
     "in a variable",
     "in a variable, without the history",
     "in a variable, after the setting was cleared in the portal",
@@ -100,8 +105,9 @@ WAYS = (
     "into a setting, without recorded consumers",
     "out of a setting",
 )
-CHANGES = [(kind, way) for kind in STORES + SOURCES for way in WAYS if not (kind == "event hub" and "beside" in way)]
-"""An event hub whose entry stays is a documented limit."""
+NEED_CONSUMERS = [way for way in WAYS if "beside" in way or "rollback" in way]
+"""The readers of an event hub are not recorded, so for a hub these are a documented limit."""
+CHANGES = [(kind, way) for kind in STORES + SOURCES for way in WAYS if kind != "event hub" or way not in NEED_CONSUMERS]
 
 
 def refusal():
@@ -130,6 +136,58 @@ def test_another_real_name_stops_for_a_store_and_warns_for_a_source(azure, capsy
     provision()
     warnings = [line for line in capsys.readouterr().out.splitlines() if line.startswith("Warning")]
     assert [move in warning for warning in warnings] == ([True] if name == "new" and kind in SOURCES else [])
+
+
+def change_kind(azure, kind, new_kind, way):
+    old = topology(kind, "old")
+    new = topology(new_kind, "new")
+    match way:
+        case "alone":
+            prepare(azure, old, new)
+        case "beside the old entry":
+            prepare(azure, old, old | new)
+        case "in a rollback":
+            prepare(azure, new | old, new)
+        case "with the same name":
+            prepare(azure, old, topology(new_kind, "old"))
+        case "with the same name, without recorded consumers":
+            prepare(azure, topology(kind, "old", has_consumer=False), topology(new_kind, "old"))
+
+
+KIND_WAYS = ("alone", "beside the old entry", "in a rollback", "with the same name")
+
+
+@pytest.mark.parametrize(("kind", "new_kind"), [("table", "container"), ("container", "table")])
+@pytest.mark.parametrize("way", [*KIND_WAYS, "with the same name, without recorded consumers"])
+def test_a_move_between_a_table_and_a_container_stops(azure, kind, new_kind, way):
+    change_kind(azure, kind, new_kind, way)
+    output = refusal()
+    assert f"from the {kind} 'old' to the {new_kind} " in output
+
+    allow(output)
+    provision()
+
+
+@pytest.mark.parametrize(("kind", "new_kind"), [("queue", "subscription"), ("subscription", "queue")])
+@pytest.mark.parametrize("way", KIND_WAYS)
+def test_a_move_between_a_queue_and_a_subscription_warns(azure, capsys, kind, new_kind, way):
+    change_kind(azure, kind, new_kind, way)
+    provision()
+    assert capsys.readouterr().out.count(f"old' to the {new_kind} ") == 1
+
+
+ONCE = {"deployment": topology("table", DEFAULT_TABLE.name)["deployment"]}
+"""The default table of `once` has no entry."""
+
+
+@pytest.mark.parametrize("kind", ["table", "container"])
+def test_a_move_from_or_to_the_default_table_of_once_stops(azure, kind):
+    own = topology(kind, "own")
+    prepare(azure, ONCE, own)
+    assert refusal().endswith(f"ALLOW_UNSET leave:table-{DEFAULT_TABLE.name}")
+
+    prepare(azure, own, own | ONCE)
+    assert refusal().endswith(f"ALLOW_UNSET leave:{kind}-own")
 
 
 def test_a_database_is_compared_while_its_containers_move_into_settings(azure):
@@ -208,6 +266,14 @@ HARMLESS = {
     "a move that needed no provisioning": (topology("container", "a", "b"), topology("container", "b", "a")),
     "one moves into a setting, and one is added": (topology("table", "old"), topology("table", "new", "%Name%")),
     "one moves into a setting, and one is removed": (topology("table", "other", "old"), topology("table", "%Name%")),
+    "an unrelated table and container": (topology("table", "old"), topology("container", "new", has_consumer=False)),
+    "a table is removed after a move": (
+        topology("table", "a") | topology("container", "b"),
+        topology("container", "b"),
+    ),
+    "once keeps its default table": (ONCE, topology("table", "new") | ONCE),
+    "once gets an entry for its default table": (ONCE, topology("table", DEFAULT_TABLE.name)),
+    "once is removed, and a table is added": (ONCE, {"tables": {"prices": {"partitionKeyPath": "/id"}}}),
     "unrelated containers": (
         {"containers": {"prices": {"partitionKeyPath": "/sku"}}},
         {"containers": {"vouchers": {"partitionKeyPath": "/voucherId"}}},
