@@ -12,7 +12,7 @@ from packaging.version import Version
 from .arm import Deployment
 from .compiler import compile_project
 from .hook_runner import hooks_of, start_hook
-from .resource_manager import HISTORY
+from .resource_manager import HISTORY, ScopeLocked
 
 AZD = """#!/bin/sh
 case "$1 $2" in
@@ -54,7 +54,13 @@ def converted(text, kind):
 
 
 def chosen_deployment(history, environment, project):
-    """Return the deployment that `azd down` and `azd env refresh` take, or None. Before 1.31.2, `project` is None."""
+    """Return the deployment that `azd down` takes, or None. Before 1.31.2, `project` is None."""
+    found = _matching_deployments(history, environment, project)
+    return found[-1] if found else None
+
+
+def _matching_deployments(history, environment, project):
+    """Return the environment's newest deployment, or else all whose names contain its name, the newest last."""
     tagged_for_the_project = []
     exact = []
     partial = []
@@ -73,8 +79,7 @@ def chosen_deployment(history, environment, project):
         elif environment in deployment["name"]:
             partial.append(deployment)
 
-    found = tagged_for_the_project or exact or partial
-    return found[-1] if found else None
+    return (tagged_for_the_project or exact)[-1:] or partial
 
 
 def install_azd(programs, variables):
@@ -116,8 +121,7 @@ class Azd:
             case ["env", "remove", name] if name == self.values["AZURE_ENV_NAME"]:
                 self._remove_environment()
             case ["env", "refresh"]:
-                self._ask()
-                self.set(**self._resource_manager.outputs[self._deployment()["name"]])
+                self._refresh()
             case ["hooks", "run", event]:
                 return self.hook(event)
             case ["up"]:
@@ -130,7 +134,7 @@ class Azd:
             case ["deploy"]:
                 return self._deploy()
             case ["down"] | ["down", "--purge"]:
-                return self._down()
+                return self._down(purges="--purge" in words)
             case _:
                 raise AssertionError(f"The fake azd lacks this command: {line}")
         return ""
@@ -267,7 +271,16 @@ class Azd:
         self._resource_manager.changes.append(("upload", self.group))
         return output
 
-    def _down(self):
+    def _refresh(self):
+        self._ask()
+        history = self._resource_manager.get(HISTORY, [])
+        found = _matching_deployments(history, self.values["AZURE_ENV_NAME"], self._project_tag())
+        if len(found) > 1:  # azd asks which to take. As under --no-prompt, nobody answers here.
+            raise AzdFailed("several deployments match")
+        if found:
+            self.set(**self._resource_manager.outputs[found[0]["name"]])
+
+    def _down(self, purges):
         output = self.hook("predown")
         if "AZURE_SUBSCRIPTION_ID" not in self.values:
             raise AzdFailed(f"{output}no subscription is set")
@@ -278,12 +291,18 @@ class Azd:
         if not deployment:
             return output + NOTHING_FOUND
 
+        if group := self._resource_manager.groups.get(deployment["name"]):
+            try:
+                if purges:
+                    self._resource_manager.purge_workspace(group)
+                self._resource_manager.delete(group)
+            except ScopeLocked as scope:
+                raise AzdFailed(f"{output}ScopeLocked: {scope}") from None
+
         for name in self._resource_manager.outputs[deployment["name"]]:
             (self._variables / name).unlink(missing_ok=True)
-        if group := self._resource_manager.groups.get(deployment["name"]):
-            self._resource_manager.delete(group)
 
         tags = deployment.get("tags", {})
         if "azd-env-name" in tags:  # azd then deploys an empty template, so that it skips no later provisioning.
-            self._resource_manager.record(self._deployment_name(tags), tags)
+            self._resource_manager.record(self._deployment_name(tags), tags | {"azd-deploy-reason": "down"})
         return output

@@ -35,6 +35,10 @@ def _providers(group):
     return f"/subscriptions/s/resourceGroups/{group}/providers"
 
 
+class ScopeLocked(Exception):
+    """A delete lock has refused a deletion."""
+
+
 class ResourceManager(dict):
     """Maps a URL path to a status code, a resource's properties, or a list that is served one item to a page."""
 
@@ -49,6 +53,10 @@ class ResourceManager(dict):
         """The outputs of each deployment, by its name."""
         self.groups = {}
         """The resource group that each deployment has created, by the deployment's name."""
+        self.workspaces = {}
+        """The Log Analytics workspace of each group, as its type and name."""
+        self.locks = {}
+        """The resources of each group that have a delete lock, in the same form."""
         self.fails_at = None
         """The end of a resource type. The next deployment fails when it comes to such a resource."""
         self.denied = set()
@@ -60,7 +68,7 @@ class ResourceManager(dict):
         self._subscriptions = {}
 
     def deploy(self, template, parameters, name, tags):
-        """Create the resources that the hooks read, and return whether the deployment succeeded."""
+        """Create the resources that azd and the hooks use, and return whether the deployment succeeded."""
         deployment = Deployment(template, **parameters)
         (group,) = deployment.of("/resourceGroups")
         self.changes.append(("provision", group))
@@ -86,14 +94,28 @@ class ResourceManager(dict):
                 self._create_database(group, resource)
             elif "/topics/subscriptions" in resource["type"]:
                 self._write_rules(group, resource)
+            elif resource["type"] == "Microsoft.OperationalInsights/workspaces":
+                self.workspaces[group] = f"{resource['type']}/{resource['name']}"
+            elif resource["type"] == "Microsoft.Authorization/locks":
+                self.locks.setdefault(group, set()).add(resource["scope"])
 
         self.inputs[group] = template, parameters
         self.record(name, tags, shown, {key: output["value"] for key, output in deployment.outputs.items()})
         return True
 
+    def purge_workspace(self, group):
+        if self.workspaces.get(group) in self.locks.get(group, ()):
+            raise ScopeLocked(self.workspaces[group])
+        self.workspaces.pop(group, None)
+
     def delete(self, group):
+        """A lock on one resource protects its whole group."""
+        if self.locks.get(group):
+            raise ScopeLocked(group)
+
         assert not any(namespace.startswith(_providers(group)) for namespace in self.read_only)
         self.changes.append(("delete", group))
+        self.workspaces.pop(group, None)
         self.inputs.pop(group, None)
         for resources in (self, self._subscriptions):
             for path in [path for path in resources if path.startswith(_providers(group))]:

@@ -1,4 +1,7 @@
-"""`azd down` must delete only the selected environment, although azd also takes a deployment with a similar name."""
+"""`azd down` must delete only the selected environment, although azd also takes a deployment with a similar name.
+
+Of a locked environment, it must delete nothing.
+"""
 
 from importlib import import_module
 from pathlib import Path
@@ -6,7 +9,7 @@ from urllib.parse import urlsplit
 
 import pytest
 
-from .fake_azd import NOTHING_FOUND, chosen_deployment
+from .fake_azd import NOTHING_FOUND, SKIPPED, chosen_deployment
 from .resource_manager import HISTORY, SITES
 from .test_environments import advice, azure, checkout  # noqa: F401
 
@@ -146,6 +149,65 @@ def test_another_projects_longer_name_stops_only_an_azd_that_would_delete_it(azu
     billing.azd.version = OLD_AZD
     assert "no finished deployment of pr-1" in billing.refusal(DOWN)
     assert azure.app("rg-pr-12")
+
+
+def test_a_refresh_copies_no_outputs_unless_one_deployment_matches(azure, checkout):  # noqa: F811
+    shop = checkout("shop", new=select("pr-1"))
+    shop.run("azd env refresh")
+
+    for environment in ("pr-12", "pr-13"):
+        azure.record(**by_azd(environment), outputs={"SERVICE_API_NAME": environment})
+    shop.refusal("azd env refresh --no-prompt")
+    assert "SERVICE_API_NAME" not in shop.azd.values
+
+
+@pytest.fixture
+def locked(checkout):  # noqa: F811
+    shop = checkout("shop")
+    shop.run("azd env set LOCK_DATABASE true", "azd provision")
+    return shop
+
+
+def test_a_locked_environment_loses_nothing_until_its_locks_are_removed(azure, locked):  # noqa: F811
+    for command in ("azd down", DOWN):
+        assert "ScopeLocked" in locked.refusal(command)
+        assert azure.app("rg-dev")
+        assert "rg-dev" in azure.workspaces
+
+    azure.locks.clear()
+    locked.run(DOWN)
+    assert not azure.app("rg-dev")
+
+
+def test_without_its_own_lock_the_workspace_is_purged_and_stays_missing(azure, locked):  # noqa: F811
+    azure.locks["rg-dev"].remove(azure.workspaces["rg-dev"])
+    assert "ScopeLocked" in locked.refusal(DOWN)
+    assert SKIPPED in locked.run("azd provision")
+    assert "rg-dev" not in azure.workspaces
+
+    locked.run("azd provision --no-state")
+    assert "rg-dev" in azure.workspaces
+
+
+def test_a_deleted_database_does_not_stop_the_repetition_of_a_failed_provisioning(azure, checkout):  # noqa: F811
+    shop = checkout("shop")
+    shop.run("azd provision", DOWN)
+    shop.edit("topology.json", '"shop"', '"market"')
+    azure.fails_at = "metricAlerts"
+    assert shop.refusal("azd provision") == "deployment failed"
+    shop.run("azd provision")
+
+    shop.edit("topology.json", '"market"', '"shop"')
+    assert "from the database 'market' to 'shop'" in shop.refusal("azd provision")
+
+
+def test_deleting_another_environment_does_not_hide_the_last_provisioning(checkout):  # noqa: F811
+    shop = checkout("shop")
+    shop.run("azd provision")
+    checkout("shop", new=select("trial")).run("azd provision", DOWN)
+
+    shop.edit("topology.json", '"orders"', '"sales"')
+    assert "from the container 'orders' to 'sales'" in shop.refusal("azd provision")
 
 
 @pytest.mark.parametrize("link", ["https://other.invalid/next?page=1", "@other.invalid/next?page=1", ".invalid/next"])
