@@ -26,15 +26,17 @@ def _entries(topology: Topology) -> dict[str, Xml.Element]:
     entries = {name: _entry("QueueDescription", name, _queue(queue)) for name, queue in topology.queues.items()}
     for name, topic in topology.topics.items():
         entries[name] = _entry("TopicDescription", name, _entrance(topic.entrance))
+        feed = entries[f"{name}/subscriptions"] = Xml.Element(f"{{{ATOM}}}feed")
         for reader, subscription in topic.subscriptions.items():
             members = _receiving(subscription.queue)
             entries[f"{name}/subscriptions/{reader}"] = _entry("SubscriptionDescription", reader, members)
+            feed.append(entries[f"{name}/subscriptions/{reader}"])
             entries[f"{name}/subscriptions/{reader}/rules"] = _rules(subscription.filters)
     return {path.lower(): entry for path, entry in entries.items()}
 
 
 def administration(topology: Callable[[], Topology]) -> web.Application:
-    """Answers `GET /<queue or topic>` and `GET /<topic>/subscriptions/<subscription>[/rules]`."""
+    """Answers `GET /<queue or topic>` and `GET /<topic>/subscriptions[/<subscription>[/rules]]`."""
 
     async def answer(request: web.Request) -> web.Response:
         if not request.headers.get("Authorization"):
