@@ -80,13 +80,13 @@ def declare(*, in_table=False, to_hub=False):
     return app
 
 
-def arguments_for(function, body, *, settlement=None, documents=(), retries=0):
+def arguments_for(function, body, *, settlement=None, documents=(), retries=0, partition="0"):
     """Return the arguments of an invocation that delivers `body`. `function` is the SDK's description of it."""
     context = SimpleNamespace(retry_context=SimpleNamespace(retry_count=retries, max_retry_count=-1))
     headers = {"Idempotency-Key": "k", "Content-Type": "application/json", "If-None-Match": "*"}
     by_trigger = {
         "serviceBusTrigger": [_service_bus_message(body), settlement],
-        "eventHubTrigger": [[_event(body)], context],
+        "eventHubTrigger": [[_event(body, partition)], context],
         "cosmosDBTrigger": [documents, context],
         "httpTrigger": [func.HttpRequest("POST", "/", headers=headers, route_params={"id": "a"}, body=body)],
         "timerTrigger": [TimerRequest(schedule_status={"Next": NOON.isoformat()})],
@@ -108,9 +108,9 @@ def _service_bus_message(body):
     )
 
 
-def _event(body):
+def _event(body, partition):
     metadata = {
-        "PartitionContext": {"PartitionId": "0"},
+        "PartitionContext": {"PartitionId": partition},
         "SystemPropertiesArray": [{"SequenceNumber": 1, "message-id": "m"}],
         "PropertiesArray": [{}],
     }

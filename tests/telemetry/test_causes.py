@@ -14,7 +14,7 @@ from contextvars import ContextVar
 from datetime import UTC, datetime, timedelta
 from functools import partialmethod
 from types import SimpleNamespace
-from unittest.mock import AsyncMock
+from unittest.mock import AsyncMock, Mock
 
 import azure.functions as func
 import pytest
@@ -33,8 +33,9 @@ from shared.app.wiring import triggers
 from shared.app.wiring.access import RUNNING_APPS
 from shared.app.wiring.discovery import connect_once
 from shared.app.wiring.running_app import RunningApp
-from shared.idempotency import SystemClock, TransientFailure
+from shared.idempotency import Refused, SystemClock, TransientFailure, UnitOfWork
 from shared.idempotency.diagnostics.exception_text import SETTING
+from shared.idempotency.errors import Contended
 from shared.relay.relay import OutboxRelay
 from shared.stores.memory import MemoryStore
 from shared.telemetry import Telemetry, causes
@@ -117,6 +118,8 @@ class Worker(logging.Handler):
         self.settlement = AsyncMock()
         self.clock = Clock()
         self.documents = []
+        self.raised = None
+        """The exception with which the last invocation ended."""
         self._exits = exits
         self._skip_time = skip_time
 
@@ -138,17 +141,20 @@ class Worker(logging.Handler):
         functions = map(function_of, [*builders_of(app), *triggers.functions_for(self.runtime)])
         self.functions = {function.get_function_name(): function for function in functions}
 
-    async def invoke(self, name, body=VALID, retries=0):
+    async def invoke(self, name, body=VALID, **options):
         """Return the library's records of the invocation."""
         function = self.functions[name]
-        arguments = arguments_for(function, body, settlement=self.settlement, documents=self.documents, retries=retries)
+        arguments = arguments_for(function, body, settlement=self.settlement, documents=self.documents, **options)
         records = []
+        self.raised = None
 
         async def invocation():
             _INVOCATION.set(records)
             RUNNER.set(SimpleNamespace(runtime=self.runtime, run=lambda call: call))
-            with suppress(Exception):
+            try:
                 await function.get_user_function()(*arguments)
+            except Exception as error:  # noqa: BLE001 - as the worker does
+                self.raised = error
 
         await asyncio.create_task(invocation())
         return records
@@ -350,3 +356,40 @@ async def test_each_stall_has_its_own_id_and_one_record_of_its_end(worker):
     assert events_in(first) == ["FunctionFailed", "FunctionFailed", "FunctionRecovered"]
     assert len({record.stall for record in first}) == 1
     assert second.stall != first[0].stall
+
+
+async def test_a_healthy_partition_does_not_end_the_stall_of_another(worker):
+    parking = SimpleNamespace(park=AsyncMock(side_effect=[TransientFailure("Storage is down."), True]))
+    worker.load(declare(), {"Region": "north"}, parking=parking)
+    await worker.invoke("hub", INVALID, partition="1")
+
+    assert await worker.invoke("hub", partition="0") == []
+    assert "FunctionRecovered" in events_in(await worker.invoke("hub", INVALID, partition="1"))
+
+
+@pytest.mark.parametrize("name", ["hub", "timer", "due", "once", "sweep_outbox"])
+async def test_a_failed_invocation_raises_its_exception_to_the_host(worker, monkeypatch, name):
+    """Otherwise the host would take it for a success, and a hub would skip the batch."""
+    for method in ("read", "commit", "unsent"):
+        monkeypatch.setattr(MemoryStore, method, AsyncMock(side_effect=TransientFailure("The store is down.")))
+    worker.load(declare(), {"Region": "north"})
+
+    await worker.invoke(name)
+    assert "The store is down." in repr(worker.raised)
+
+
+@pytest.mark.parametrize(
+    ("name", "error", "raised"),
+    [
+        ("hub", Contended("Another worker has the claim."), TransientFailure),
+        ("timer", Contended("Another worker has the claim."), TransientFailure),
+        ("timer", Refused("The day is closed."), timer.OccurrenceRejected),
+    ],
+)
+async def test_a_wait_or_a_rejection_is_not_logged_as_a_failed_function(worker, monkeypatch, name, error, raised):
+    monkeypatch.setattr(UnitOfWork, "upsert", Mock(side_effect=error))
+    worker.load(declare(), {"Region": "north"})
+
+    records = await worker.invoke(name)
+    assert type(worker.raised) is raised
+    assert "FunctionFailed" not in events_in(records)
