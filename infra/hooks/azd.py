@@ -50,9 +50,15 @@ def allowed_unset() -> list[str]:
     return value("ALLOW_UNSET").replace(",", " ").split()
 
 
+def quoted(word: str) -> str:
+    """Quote an argument of a printed command. `shlex` leaves a leading `=` bare, which zsh would expand."""
+    result = shlex.quote(word)
+    return f"'{result}'" if result.startswith("=") else result
+
+
 def command_to_allow(names: list[str]) -> str:
     """Return the command that adds entries to ALLOW_UNSET."""
-    return f"azd env set ALLOW_UNSET {shlex.quote(','.join([*allowed_unset(), *names]))}"
+    return f"azd env set ALLOW_UNSET {quoted(','.join([*allowed_unset(), *names]))}"
 
 
 def resource(group: str, path: str) -> Any:
