@@ -3,9 +3,9 @@
 import sys
 
 from ..generated.search import Search
-from .world import World, draw
+from .world import draw, world_for
 
-SEARCH = Search("tests.simulation.relay", draw, World)
+SEARCH = Search("tests.simulation.relay", draw, world_for)
 
 if __name__ == "__main__":
     sys.exit(SEARCH.main(__doc__))

@@ -56,8 +56,8 @@ class Deployment:
 
     def __init__(self, key=no_key, *, seed=0, **destination):
         self.random = Random(seed)  # noqa: S311 - a seeded simulation
-        self._clock = VirtualClock(asyncio.get_running_loop(), datetime(2030, 1, 1, tzinfo=UTC))
-        self.database = Database(self._clock)
+        self.clock = VirtualClock(asyncio.get_running_loop(), datetime(2030, 1, 1, tzinfo=UTC))
+        self.database = Database(self.clock)
         self.broker = Broker()
 
         self.committed = 0
@@ -101,7 +101,7 @@ class Deployment:
             store=lambda _: instance,
             sender=(lambda _: custom) if custom_sender else None,
             hook=self._observe,
-            clock=self._clock,
+            clock=self.clock,
             random=self.random.random,
         )
         with patch.object(Brokers, "sender", lambda *_: Sender(self.broker, instance, next(numbers))):
@@ -135,7 +135,7 @@ class Deployment:
             for _ in range(_CONCURRENT_CALLS):
                 self.start(receive(worker))
 
-    async def feed(self, worker, lease=0):
+    async def feed(self, worker, lease=0, poll_seconds=FEED_POLL_MILLISECONDS / 1000):
         """Pass a lease's pages to the relay. The host's own reads are retried without limit, which is optimistic."""
         instance = worker.stores["accounts"]
         position = self._checkpoints[lease]
@@ -143,7 +143,7 @@ class Deployment:
             documents, end = await self.database.page(lease, position, FEED_PAGE)
             await _read_feed(instance, lease, len(documents))
             if not documents:
-                await asyncio.sleep(FEED_POLL_MILLISECONDS / 1000)
+                await asyncio.sleep(poll_seconds)
                 continue
 
             await instance.spend(0, _INVOCATION_CPU_SECONDS + len(documents) * 0.0001)

@@ -133,9 +133,11 @@ class Broker:
         self.fault = lambda sender, messages: None
         """Returns None, an AMQP error condition, "hangs", "is cancelled" or "loses its response" for a request."""
 
-    def reordered(self):
+    def reordered(self, *, parked=()):
         latest = {}
         for account, number in self.arrived:
+            if (account, number) in parked:
+                continue
             if number < latest.get(account, 0):
                 yield account, number
             latest[account] = number
