@@ -82,7 +82,9 @@ async def commits(stack: Stack) -> dict[str, float]:
     """Return the time at which the commit of each published message started, by message id."""
     async with CosmosClient(stack.cosmos.endpoint, EMULATOR_KEY) as client:
         requests = client.get_database_client("bench").get_container_client("requests")
-        found = requests.query_items("SELECT c.requestId, c.stagedAt FROM c WHERE c.type = 'outbox'")
+        found = requests.query_items(
+            "SELECT c.requestId, c.stagedAt FROM c WHERE c.type = 'outbox'", continuation_token_limit=4
+        )
         return {each["requestId"]: datetime.fromisoformat(each["stagedAt"]).timestamp() async for each in found}
 
 

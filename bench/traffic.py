@@ -228,7 +228,9 @@ class Driver:
 
     async def _documents(self, messages: Sequence[Deposit]) -> list[dict[str, Any]]:
         run: list[dict[str, Any]] = [{"name": "@run", "value": messages[0]["run"]}]
-        found = self.accounts.query_items("SELECT * FROM c WHERE c.run = @run", parameters=run, max_item_count=1000)
+        found = self.accounts.query_items(
+            "SELECT * FROM c WHERE c.run = @run", parameters=run, max_item_count=1000, continuation_token_limit=4
+        )
         return [document async for document in found]
 
 

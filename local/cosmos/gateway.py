@@ -38,8 +38,18 @@ class Gateway:
     """Handles every request that is not for the controls."""
 
     def __init__(
-        self, store: Store, key: str, faults: Faults, holds: Holds, journal: Journal, seed: int, *, replica: Replica
+        self,
+        store: Store,
+        key: str,
+        faults: Faults,
+        holds: Holds,
+        journal: Journal,
+        seed: int,
+        *,
+        replica: Replica,
+        token_kb: int,
     ) -> None:
+        self._token_kb = token_kb
         self._replica = replica
         self._store = store
         self._key = key
@@ -130,7 +140,7 @@ class Gateway:
                 return self._items.create(exchange, container)
             case ["docs"], "Query":
                 with self._reading(exchange, container) as store:
-                    return QueryRoutes(store).query(exchange, container)
+                    return QueryRoutes(store).query(exchange, container, self._token_kb)
             case ["docs"], "QueryPlan":
                 return self._queries.plan(exchange, container)
             case ["docs"], "ReadFeed":

@@ -20,6 +20,9 @@ from .pages import Pages
 from .store import Position, Store
 
 DEFAULT_PAGE, LARGEST_PAGE = 100, 1000  # items in a page if the client does not say, and if it says -1
+TOKEN_KB = 12  # a query's continuation token in a large container, as in azure-sdk-for-python issue 27625
+_TOKEN_LIMIT = "x-ms-documentdb-responsecontinuationtokenlimitinkb"
+_PADDING = "~"
 _NOT_SERVABLE = (
     "The provided cross partition query can not be directly served by the gateway. This is a first chance (internal) "
     "exception that all newer clients will know how to handle gracefully. This exception is traced, but unless you "
@@ -43,7 +46,7 @@ class QueryRoutes:
         """GET …/docs: every item."""
         return self._answer(exchange, container, sql.parse(_EVERYTHING), scope_of(exchange, container))
 
-    def query(self, exchange: Exchange, container: Container) -> Reply:
+    def query(self, exchange: Exchange, container: Container, token_kb: int) -> Reply:
         query = sql.parse(exchange.json())
         check_order(container.definition["indexingPolicy"], query)
         scope = scope_of(exchange, container)
@@ -58,14 +61,16 @@ class QueryRoutes:
                 detail = {"additionalErrorInfo": compact(known)}
                 raise CosmosError(400, _NOT_SERVABLE, CROSS_PARTITION_QUERY_NOT_SERVABLE, detail=detail)
             scope = Scope(partition_key=pinned)
-        return self._answer(exchange, container, query, scope)
+        return self._answer(exchange, container, query, scope, _token_length(exchange, token_kb))
 
     def plan(self, exchange: Exchange, container: Container) -> Reply:
         query = sql.parse(exchange.json())
         sql.check_features(query, exchange.headers.get("x-ms-cosmos-supported-query-features", ""))
         return Reply(200, compact(_plan(container, query)))
 
-    def _answer(self, exchange: Exchange, container: Container, query: sql.Query, scope: Scope) -> Reply:
+    def _answer(
+        self, exchange: Exchange, container: Container, query: sql.Query, scope: Scope, token_length: int = 0
+    ) -> Reply:
         check_session(self._store, exchange, container)
         size = page_size(exchange)
         rest = _continuation(exchange)
@@ -74,7 +79,7 @@ class QueryRoutes:
         page = pages.page(container, query, _narrowed(container, scope, query), size, rest)
         if page.rest is not None:
             token = base64.b64encode(compact(page.rest).encode()).decode()
-            exchange.answer_headers["x-ms-continuation"] = token
+            exchange.answer_headers["x-ms-continuation"] = token.ljust(token_length, _PADDING)
         exchange.stamp(container, *self._positions(container, scope))
         exchange.charge = charges.query(sum(map(len, page.texts)))
         if exchange.flag("x-ms-documentdb-populatequerymetrics"):
@@ -128,12 +133,20 @@ def _narrowed(container: Container, scope: Scope, query: sql.Query) -> Scope:
     return replace(scope, ids=tuple(sorted(ids)))
 
 
+def _token_length(exchange: Exchange, token_kb: int) -> int:
+    """Return the length of a query's continuation token, which is as long as the request allows."""
+    limit = exchange.headers.get(_TOKEN_LIMIT, "0")
+    if not limit.isdecimal():
+        raise bad_request("The limit for the continuation token is not a number.")
+    return min(int(limit) or token_kb, token_kb) * 1024
+
+
 def _continuation(exchange: Exchange) -> dict[str, int]:
     token = exchange.headers.get("x-ms-continuation")
     if not token:
         return {}
     try:
-        rest = json.loads(base64.b64decode(token, validate=True))
+        rest = json.loads(base64.b64decode(token.rstrip(_PADDING), validate=True))
     except (ValueError, binascii.Error):
         rest = None
     if not isinstance(rest, dict) or not all(type(value) is int and value >= 0 for value in rest.values()):

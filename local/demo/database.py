@@ -45,7 +45,8 @@ def cosmos_client(connection_string: str) -> CosmosClient:
 async def read_documents(database: DatabaseProxy, container: str, partition_field: str) -> list[Document]:
     """Read a whole container, except the attempt records that a killed worker leaves until their TTL ends."""
     documents = []
-    async for item in database.get_container_client(container).query_items("SELECT * FROM c", max_item_count=PAGE_SIZE):
+    client = database.get_container_client(container)
+    async for item in client.query_items("SELECT * FROM c", max_item_count=PAGE_SIZE, continuation_token_limit=4):
         if item.get("type") == "attemptRecords":
             continue
         content = business_fields(item)
@@ -64,7 +65,7 @@ async def count_documents(database: DatabaseProxy, containers: Iterable[str], qu
     counts = [
         cast("int", count)  # The SDK declares documents, but SELECT VALUE returns scalars.
         for container in containers
-        async for count in database.get_container_client(container).query_items(query)
+        async for count in database.get_container_client(container).query_items(query, continuation_token_limit=4)
     ]
     return sum(counts)
 

@@ -2,6 +2,8 @@
 
 Some of its tests go to https://localhost:8081 whatever they are told, and do not check that host's certificate:
 SUITE_OVER_HTTPS serves there, and holds the files that have such tests.
+
+The tests expect the short continuation tokens of a small container.
 """
 
 from collections.abc import AsyncIterator, Mapping
@@ -16,13 +18,13 @@ from .suite import ROOM, Suite
 
 @asynccontextmanager
 async def _serving() -> AsyncIterator[Mapping[str, str]]:
-    async with Cosmos.serving() as running:
+    async with Cosmos.serving(token_kb=0) as running:
         yield _environment(running)
 
 
 @asynccontextmanager
 async def _serving_over_https() -> AsyncIterator[Mapping[str, str]]:
-    async with Cosmos.serving(port=EMULATOR_PORT, tls=self_signed()) as running:
+    async with Cosmos.serving(port=EMULATOR_PORT, tls=self_signed(), token_kb=0) as running:
         yield _environment(running)
 
 

@@ -170,7 +170,9 @@ class Desk:
     async def documents(self, container: str, partition: str) -> dict[str, list[dict[str, Any]]]:
         """Return all documents of a partition, grouped by type."""
         found: dict[str, list[dict[str, Any]]] = {}
-        query = self.database.get_container_client(container).query_items("SELECT * FROM c", partition_key=partition)
+        query = self.database.get_container_client(container).query_items(
+            "SELECT * FROM c", partition_key=partition, continuation_token_limit=4
+        )
         async for item in query:
             found.setdefault(item["type"], []).append(item)
         return found

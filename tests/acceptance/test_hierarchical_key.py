@@ -18,7 +18,8 @@ async def test_a_killed_worker_loses_and_doubles_nothing(tmp_path):
         desk, members = app.desk, cosmos.get_database_client("shop").get_container_client("members")
 
         async def documents(where):
-            return [each async for each in members.query_items(f"SELECT * FROM c WHERE {where}")]  # noqa: S608
+            found = members.query_items(f"SELECT * FROM c WHERE {where}", continuation_token_limit=4)  # noqa: S608
+            return [each async for each in found]
 
         async def held():
             return {

@@ -241,5 +241,7 @@ async def test_doctor_passes_on_the_local_stack_and_removes_its_probes(desk, ope
     status, output = await operator.run("doctor")
     assert (status, "BAD" in output, output.count("ok ") > len(desk.senders)) == (0, False, True), output
     for container in ("orders", "customers", "stock", "prices"):
-        probes = desk.database.get_container_client(container).query_items("SELECT * FROM c WHERE c.type = 'probe'")
+        probes = desk.database.get_container_client(container).query_items(
+            "SELECT * FROM c WHERE c.type = 'probe'", continuation_token_limit=4
+        )
         assert [probe async for probe in probes] == []

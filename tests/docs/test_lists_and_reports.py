@@ -213,9 +213,22 @@ async def test_a_datetime_without_a_fraction_sorts_after_its_fractions(shop):
     assert await shop.query("SELECT VALUE c.id FROM c ORDER BY c.soldAt") == ["half", "whole"]
 
 
-async def test_sorting_needs_an_index(shop):
+@pytest.mark.parametrize("fields", ["c.cents", "c.type, c.soldAt"])
+async def test_sorting_needs_an_index(shop, fields):
     with pytest.raises(CosmosHttpResponseError, match=r"(?i)index"):
-        await shop.query("SELECT * FROM c ORDER BY c.cents")
+        await shop.query(f"SELECT * FROM c ORDER BY {fields}")  # noqa: S608
+
+
+async def test_a_query_with_several_pages_limits_its_continuation_token(shop):
+    await shop.store({"id": "a"}, {"id": "b"})
+    lengths = []
+
+    def measure(request):
+        lengths.append(len(request.http_request.headers.get("x-ms-continuation", "")))
+
+    options = {"partition_key": "c1", "max_item_count": 1, "raw_request_hook": measure}
+    assert await shop.call(shop.page.query_sales, "SELECT VALUE c.id FROM c", {}, **options) == ["a", "b"]
+    assert max(lengths) == 4096
 
 
 async def test_continuation_tokens_end_a_sorted_query_across_partitions_early(shop):

@@ -195,7 +195,8 @@ async def _reserved_container(account: Account) -> AsyncIterator[ContainerProxy]
 
 
 async def _some_documents(container: ContainerProxy) -> list[dict[str, str]]:
-    return [each async for each in container.query_items("SELECT TOP 100 c.id, c.orderId FROM c")]
+    found = container.query_items("SELECT TOP 100 c.id, c.orderId FROM c", continuation_token_limit=4)
+    return [each async for each in found]
 
 
 async def _empty_container(account: Account) -> None:

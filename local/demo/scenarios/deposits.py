@@ -147,5 +147,5 @@ async def _send(sender: ServiceBusSender, deposits: Iterable[Deposit]) -> None:
 
 
 async def _balances(accounts: ContainerProxy) -> Counter[str]:
-    balances = accounts.query_items("SELECT * FROM c WHERE c.id = 'balance'")
+    balances = accounts.query_items("SELECT * FROM c WHERE c.id = 'balance'", continuation_token_limit=4)
     return Counter({balance["account"]: balance.get("cents", 0) async for balance in balances})

@@ -110,7 +110,8 @@ class Leases:
         """Every lease of the processor. Raises the SDK's errors."""
         query = "SELECT * FROM c WHERE STARTSWITH(c.id, @prefix)"
         parameters: list[dict[str, object]] = [{"name": "@prefix", "value": f"{self._prefix}.."}]
-        return [Lease.read(each) async for each in self._container.query_items(query, parameters=parameters)]
+        found = self._container.query_items(query, parameters=parameters, continuation_token_limit=4)
+        return [Lease.read(each) async for each in found]
 
     async def acquire(self, lease: Lease) -> Lease:
         """Takes the lease. Raises LeaseLost when somebody else was quicker, and the SDK's errors."""

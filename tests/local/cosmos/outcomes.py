@@ -53,4 +53,4 @@ def create(id_: str, order: str = ORDER, **more: Any) -> Operation:
 async def ids(container: ContainerProxy, order: str = ORDER) -> list[str]:
     """Ids of the live items in one partition."""
     query = "SELECT VALUE c.id FROM c"
-    return sorted([id_ async for id_ in container.query_items(query, partition_key=order)])
+    return sorted([id_ async for id_ in container.query_items(query, partition_key=order, continuation_token_limit=4)])

@@ -92,7 +92,9 @@ async def test_a_page_is_no_larger_than_four_megabytes(orders: ContainerProxy) -
     for n in range(5):
         await orders.create_item(document(f"{n}", text="x" * 1_500_000))
     feed = orders.query_items_change_feed(start_time="Beginning", max_item_count=100).by_page()
-    query = orders.query_items("SELECT * FROM c", partition_key=ORDER, max_item_count=100).by_page()
+    query = orders.query_items(
+        "SELECT * FROM c", partition_key=ORDER, max_item_count=100, continuation_token_limit=4
+    ).by_page()
     for pages in (feed, query):
         assert [len([item async for item in page]) async for page in pages] == [2, 2, 1]
 

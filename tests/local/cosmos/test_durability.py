@@ -57,7 +57,7 @@ async def test_sigkill_under_load_leaves_whole_batches(tmp_path: Path) -> None:
     found: defaultdict[int, set[str]] = defaultdict(set)
     async with started(*database) as (_, endpoint), client_of(endpoint) as client:
         orders = client.get_database_client("retail").get_container_client("orders")
-        async for id_ in orders.query_items("SELECT VALUE c.id FROM c"):
+        async for id_ in orders.query_items("SELECT VALUE c.id FROM c", continuation_token_limit=4):
             number, _, part = id_.partition(":")
             found[int(number)].add(part)
 

@@ -1,8 +1,10 @@
 """Queries through the SDK: within a partition, across ranges, in pages; and what is refused."""
 
+import asyncio
 from typing import Any
 
 import pytest
+from azure.cosmos import CosmosClient as SyncClient
 from azure.cosmos import PartitionKey
 from azure.cosmos.aio import ContainerProxy, CosmosClient
 
@@ -25,7 +27,7 @@ async def wide(client: CosmosClient) -> ContainerProxy:
 
 
 async def results(container: ContainerProxy, query: str, **options: Any) -> list[Any]:
-    return [item async for item in container.query_items(query, **options)]
+    return [item async for item in container.query_items(query, continuation_token_limit=4, **options)]
 
 
 @pytest.mark.parametrize(
@@ -55,7 +57,9 @@ async def test_cross_partition_queries_are_merged_by_the_client(
 @pytest.mark.parametrize("size", [1, 7, 60, 1000])
 async def test_pages_hold_every_item_once(wide: ContainerProxy, size: int) -> None:
     """Whatever the page size, all pages together are all items."""
-    pages = wide.query_items("SELECT VALUE c.id FROM c WHERE c.n >= 0", max_item_count=size).by_page()
+    pages = wide.query_items(
+        "SELECT VALUE c.id FROM c WHERE c.n >= 0", max_item_count=size, continuation_token_limit=4
+    ).by_page()
     sizes, found = [], []
     async for page in pages:
         items = [item async for item in page]
@@ -70,12 +74,28 @@ async def test_a_continuation_token_resumes(orders: ContainerProxy) -> None:
     for n in range(5):
         await orders.create_item(document(f"{n}"))
     query: dict[str, Any] = {"query": "SELECT VALUE c.id FROM c", "partition_key": ORDER, "max_item_count": 2}
-    pages = orders.query_items(**query).by_page()
+    pages = orders.query_items(**query, continuation_token_limit=4).by_page()
     first = [item async for item in await anext(pages)]
     await orders.delete_item("0", ORDER)
-    rest = orders.query_items(**query).by_page(pages.continuation_token)
+    rest = orders.query_items(**query, continuation_token_limit=4).by_page(pages.continuation_token)
     found = [item async for page in rest async for item in page]
     assert first + found == ["0", "1", "2", "3", "4"]
+
+
+@pytest.mark.parametrize(("limit", "length"), [(None, 12_288), (4, 4_096), (16, 12_288)])
+async def test_a_continuation_token_is_long_unless_the_request_limits_it(cosmos, orders, limit, length) -> None:
+    """This uses the synchronous client, because the other cannot read a header of 12 KB."""
+    for id_ in "ab":
+        await orders.create_item(document(id_))
+
+    def read_pages():
+        with SyncClient(cosmos.endpoint, cosmos.key) as client:
+            container = client.get_database_client("retail").get_container_client(orders.id)
+            options = {"partition_key": ORDER, "max_item_count": 1, "continuation_token_limit": limit}
+            pages = container.query_items("SELECT VALUE c.id FROM c", **options).by_page()
+            return [(list(page), len(pages.continuation_token or "")) for page in pages]
+
+    assert await asyncio.to_thread(read_pages) == [(["a"], length), (["b"], 0)]
 
 
 async def test_a_filter_on_the_partition_key_reads_one_partition(cosmos: Cosmos, wide: ContainerProxy) -> None:

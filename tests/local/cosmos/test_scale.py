@@ -30,7 +30,9 @@ LEEWAY = 1.5  # a tree of ten times the size is a level deeper; reading it throu
 async def examined(container: ContainerProxy, query: str, *values: object, **options: Any) -> tuple[list[Any], int]:
     """Results, and how many documents were looked at for them by the service's own metrics."""
     parameters: list[dict[str, object]] = [{"name": f"@{n}", "value": value} for n, value in enumerate(values)]
-    pages = container.query_items(query, parameters=parameters, populate_query_metrics=True, **options).by_page()
+    pages = container.query_items(
+        query, parameters=parameters, populate_query_metrics=True, continuation_token_limit=4, **options
+    ).by_page()
     found, looked_at = [], 0
     async for page in pages:
         found.extend([item async for item in page])

@@ -40,7 +40,7 @@ class Watched:
         container = self.database.get_container_client(f"{self.name}-leases")
         query = f"SELECT * FROM c WHERE STARTSWITH(c.id, '{function}') AND IS_DEFINED(c.LeaseToken)"  # noqa: S608
         try:
-            return [each async for each in container.query_items(query)]
+            return [each async for each in container.query_items(query, continuation_token_limit=4)]
         except CosmosResourceNotFoundError:
             return []
 
