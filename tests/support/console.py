@@ -2,6 +2,7 @@
 
 import html
 import re
+from contextlib import asynccontextmanager
 
 import pytest
 from aiohttp.test_utils import TestClient, TestServer
@@ -46,9 +47,15 @@ def value_of(field, page):
     return html.unescape(re.search(f'name="{field}" value="([^"]*)"', page)[1])
 
 
-@pytest.fixture
-async def console(hotel):
+@asynccontextmanager
+async def console_for(services):
     auth = Auth()
-    async with TestClient(TestServer(site(hotel.services, auth))) as client:
+    async with TestClient(TestServer(site(services, auth))) as client:
         await client.get("/", params={"token": auth.token})
         yield Console(client, auth)
+
+
+@pytest.fixture
+async def console(hotel):
+    async with console_for(hotel.services) as opened:
+        yield opened

@@ -74,9 +74,12 @@ async def _check_commits(services: Services, container: str) -> None:
     partition, one, two = PartitionKey.parse(store.partition_property).placeholder(probe), f"{probe}-1", f"{probe}-2"
     first, second = ({"id": id, "type": "probe"} for id in (one, two))
     [etag] = await store.commit(partition, [Create(one, first, ttl=60)])
+    committed = datetime.now(UTC)  # A throttled commit can take seconds.
     try:
         for document in await services.queries(container).newest(partition, 1):
-            if abs(skew := (document.written_at - now).total_seconds()) > _SKEW_SECONDS:
+            nearest = min(max(document.written_at, now), committed)
+            skew = (document.written_at - nearest).total_seconds()
+            if abs(skew) > _SKEW_SECONDS:
                 raise CheckFailed(f"The database is {skew:.0f} s ahead of this machine. Synchronize the clock.")
         try:
             await store.commit(partition, [Create(two, second, ttl=60), Create(one, first, ttl=60)])
