@@ -13,9 +13,8 @@ import shared.telemetry
 import shared.testing
 from docs.site.reference import COMMAND, ROOT, pages
 from docs.site.reference.api import Api
-from docs.site.reference.commands import CommandLine
 from shared.app.decorators import ConsumerApi
-from shared.cli.group import COMMANDS
+from shared.cli.group import COMMANDS, group
 
 API_PAGES = ["api.md", "api-testing.md"]
 
@@ -31,8 +30,8 @@ def sections(text):
 
 
 def rows(text):
-    """The name in the first filled cell and the meaning in the last cell of each table row."""
-    return re.findall(r"^\|(?:  \|)? `(?:await )?([\w.-]+).*\| (.*) \|$", text, re.M)
+    """The name in the first cell and the meaning in the last cell of each table row."""
+    return re.findall(r"^\| `(?:await )?([\w.-]+).*\| (.*) \|$", text, re.M)
 
 
 def public_members(kind):
@@ -84,18 +83,12 @@ def test_every_row_has_a_meaning(generated, page):
     assert [name for name, meaning in rows(generated[page]) if not meaning] == []
 
 
-def test_the_command_reference_has_every_command_and_the_common_options_once(generated):
-    commands = sections(generated["cli.md"])
-    assert set(COMMANDS) == set(commands)
-    resubmit, _, discard = commands["dead-letters"].partition("| `resubmit ")[2].partition("| `discard ")
-    assert "| `--dry-run` |" in resubmit
-    assert "`--dry-run`" in discard
-    assert [name for name, _ in rows(generated["cli.md"])].count("--from-env") == 1
+@pytest.mark.parametrize("name", COMMANDS)
+def test_the_reference_lists_a_command_and_its_help_describes_every_option(generated, name):
+    assert name in dict(rows(generated["cli.md"]))
 
-
-def test_help_texts_keep_their_placeholders_and_do_not_split_table_cells():
-    option = click.Option(["--source"], metavar="FILE|URL", help="Like --other, or `--third`.")
-    command = click.Command("load", params=[option], help="Read blob:<container>/<prefix>.")
-    text = CommandLine(click.Group("tool", [command]), "tool").commands()
-    assert "Read `blob:<container>/<prefix>`." in text
-    assert "| `--source FILE or URL` | Like `--other`, or `--third`. |" in text
+    _, command, _ = group.resolve_command(click.Context(group), [name])
+    for described in [command, *getattr(command, "commands", {}).values()]:
+        options = [option for option in described.params if isinstance(option, click.Option) and not option.hidden]
+        assert described.help
+        assert [option.name for option in options if not option.help] == []

@@ -8,10 +8,10 @@ from pathlib import Path
 
 from jinja2 import Environment, FileSystemLoader, StrictUndefined
 
-from shared.cli.group import group
+from shared.cli.group import COMMANDS
 
 from .api import Api
-from .commands import CommandLine
+from .markdown import table
 
 ROOT = Path(__file__).resolve().parents[3]
 COMMAND = "python -m docs.site.reference"
@@ -21,11 +21,12 @@ def pages() -> dict[Path, str]:
     """Return the text that each generated page should have."""
     loader = FileSystemLoader(Path(__file__).parent)
     templates = Environment(loader=loader, undefined=StrictUndefined)  # noqa: S701 - the output is Markdown
-    api, cli = Api(ROOT), CommandLine(group, "idempotent-consumers")
+    api = Api(ROOT)
+    commands = table(("Command", "Purpose"), [(f"`{name}`", summary) for name, summary in COMMANDS.items()])
     texts = {}
     for template in sorted(Path(__file__).parent.glob("*.jinja")):
         source = template.relative_to(ROOT).as_posix()
-        text = templates.get_template(template.name).render(api=api, cli=cli)
+        text = templates.get_template(template.name).render(api=api, commands=commands)
         text = f"<!-- Do not edit. `{COMMAND}` writes this page from the code and {source}. -->\n\n{text}"
         texts[ROOT / "docs/reference" / template.stem] = re.sub(r"\n{3,}", "\n\n", text).rstrip() + "\n"
     return texts

@@ -17,12 +17,6 @@ def fill(text: str, width: int = 120) -> str:
     return textwrap.fill(text, width, break_long_words=False, break_on_hyphens=False)
 
 
-def link(heading: str) -> str:
-    """Link to a heading of the same page."""
-    anchor = re.sub(r"[^\w -]", "", heading).lower().replace(" ", "-")
-    return f"[`{heading}`](#{anchor})"
-
-
 def table(header: Sequence[str], rows: Iterable[Sequence[str]]) -> str:
     """Return a table, or nothing if there are no rows.
 
