@@ -13,7 +13,7 @@ import drift
 _DECLARATION = re.compile(r"(?m)^param (\w+) (bool|int) = (\S+)")
 _CONVERTIBLE = {"bool": r"1|t|T|true|True|TRUE|0|f|F|false|False|FALSE", "int": r"[+-]?[0-9]+"}
 _EXPECTED = {"bool": "true or false", "int": "a whole number"}
-_BEFORE_A_CHANGE = 'Before you choose another value, read "Changes that need a manual step" in deploying.md.'
+_BEFORE_A_CHANGE = 'Before you choose another value, read "Changes that need a manual step" in changes.md.'
 
 
 def check() -> None:
