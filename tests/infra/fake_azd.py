@@ -1,4 +1,4 @@
-"""Does what azd 1.32 was seen to do with a project's real hooks and templates, against the fake Resource Manager."""
+"""Does what azd 1.32 does with a project's real hooks and templates, against the fake Resource Manager."""
 
 import json
 import re
@@ -250,7 +250,7 @@ class Azd:
         self._ask()
         if workflow := self._project().get("workflows", {}).get("up"):
             steps = [step["azd"] for step in workflow["steps"]]
-            assert steps == ["package --all", "provision", "deploy --all"], "Only this workflow was tried with azd."
+            assert steps == ["package --all", "provision", "deploy --all"], "The fake imitates only this workflow."
 
         # Without a workflow, azd packages beside the other steps, and its progress display erases their output.
         self._erases_output = not workflow

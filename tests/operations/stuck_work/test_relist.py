@@ -1,7 +1,7 @@
 """Tests the `effects relist` command, which finds messages that version 0.1.0 failed to list for operator review.
 
 That version did not list a message if one of its external calls had completed and a later one was refused. The test
-data is three Cosmos DB documents (claims), written by commit 69464a0. Each records one message's external calls. The
+data is three Cosmos DB documents (claims), written by version 0.1.0. Each records one message's external calls. The
 message ids, which are also the partition key values, are:
 
 * `charged`: the call `charge` completed, and `pickup` was refused.
