@@ -213,8 +213,8 @@ class ConsumerApi(ABC):
           copies are parked until an operator has found out whether the work was done. `"stop_on_error"` also stops
           after a 5xx response or any exception except `NotPerformed`, which suits a payment.
         * `outputs`: with `"repeat"`, a copy sets the output bindings to their recorded values again. With `"skip"`, it
-          does not: if the write fails, it is not retried, and the message counts as done. Pass either value if a
-          binding overwrites a document, blob or row.
+          does not: if the write fails, it is not retried, and the message counts as done. If a binding overwrites
+          a document, blob or row, set this option explicitly, because a repeated write can replace newer data.
         * `container`: where the keys are kept. The default is a table in the app's storage account, which is created on
           first use.
         * `retention`: how long a finished key is kept. A copy that arrives later runs the function again.

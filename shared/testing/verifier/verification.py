@@ -68,17 +68,17 @@ async def verify(
     * A handler raises an unexpected exception, or a message is invalid or never completes.
     * The invariant does not hold.
 
-    It also notices the library's likely mistakes, and two more: a task that finishes after its handler, and a handler's
-    result that no serial order gives, such as one ticket number for two requests. These fail a strict app, and are
-    otherwise warnings.
+    `verify` also reports the likely mistakes that a running app reports, and two more. One is a task that finishes
+    after its handler. The other is a result that could not occur if messages ran one at a time, such as the same ticket
+    number for two requests. Likely mistakes fail the test if the app has `strict=True`, and are otherwise warnings.
 
     * `app`: the app or blueprint to run.
     * `messages`: 1 to 26 inputs. A tuple stands for `Message(source, body)`.
     * `documents`: a `(container, partition, document)` tuple for each document that exists at the start. The
       container is a name, or the object from `app.container` or `app.table`.
     * `ignore`: names or dotted paths of fields that may differ between runs, such as timestamps. Generated ids and
-      times in requests and results are recognised without it. A path such as `result.count` allows an approximate
-      result.
+      times in requests and results need not be listed. To let a field of the handler's result differ, pass a path such
+      as `result.count`.
     * `invariant`: a function or coroutine function that receives the `Run` of each schedule. It fails by raising, or by
       returning a false value other than None.
     * `effects`: fakes for external calls, as for `Harness`.
