@@ -1,4 +1,7 @@
-"""The token check of `$cbs`. Source: OASIS AMQP Claims-based Security 1.0."""
+"""The token check of `$cbs`. Source: OASIS AMQP Claims-based Security 1.0.
+
+The Python SDKs report the 404 for a missing entity as an authentication failure.
+"""
 
 from collections.abc import Callable
 

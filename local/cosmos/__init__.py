@@ -2,6 +2,10 @@
 
 Start reading at `store.py` (what a transaction is) and `gateway.py` (where a request goes). What differs from the
 service is listed in local/README.md.
+
+These return 501: stored procedures, triggers, UDFs, users, permissions, conflicts, attachments, bulk execution, the
+all-versions change feed, splits, merges, multiple regions, version 1 partition keys, computed properties, and vector,
+full-text or hybrid search.
 """
 
 from .auth import EMULATOR_KEY

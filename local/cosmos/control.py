@@ -1,4 +1,7 @@
-"""The controls under /_local: for tests, demos and people. The service has nothing like them, so nothing signs here."""
+"""The controls under /_local: for tests, demos and people. The service has nothing like them, so nothing signs here.
+
+Set the consistency level before clients connect.
+"""
 
 import datetime
 from collections.abc import Awaitable, Callable

@@ -1,4 +1,7 @@
-"""The change feed of latest versions ("Change feed in Azure Cosmos DB"): each item's last change, by LSN."""
+"""The change feed of latest versions ("Change feed in Azure Cosmos DB"): each item's last change, by LSN.
+
+A feed with a start time does not begin with an empty page, and azure-cosmos 4.17.1 cannot resume such a feed.
+"""
 
 import email.utils
 import itertools

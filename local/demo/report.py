@@ -1,4 +1,8 @@
-"""The result of a scenario, and its three forms: a row of the summary, a full table, and a section of ledger.json."""
+"""The result of a scenario, and its three forms: a row of the summary, a full table, and a section of ledger.json.
+
+The summary counts a copy as a duplicate if the broker dropped it or it changed nothing. Only the full tables also count
+events that were read again from a hub, even if they were only prefetched.
+"""
 
 from collections import Counter
 from collections.abc import Mapping, Sequence

@@ -4,6 +4,10 @@
 wants; `receivers`, `session_receivers`, `senders` and `management` are what clients reach them by; `broker` says which
 AMQP links lead where; `service` runs it all, and `python -m local.service_bus` runs it alone. local/README.md tells
 where it is not like the real service.
+
+These details are unconfirmed in Azure: the 324 KB that a receiving link announces, the responses to an overlong id and
+to scheduling a duplicate, and that a message's creation and expiry times are rewritten when the entity changes its time
+to live.
 """
 
 from ..broker import Clock, TopologyError

@@ -4,6 +4,8 @@ The supervisor holds the other end of that pipe. Closing it is the one way a par
 too when the supervisor is killed: nothing has to be remembered or cleaned up by anybody, on every platform.
 
 Started by its path (`python -I -S guard.py command…`), not as a module: it must cost next to nothing.
+
+If the guard itself is killed with SIGKILL, its command keeps running. On Windows, a job object ends the command.
 """
 
 import os
