@@ -11,6 +11,7 @@ from dataclasses import replace
 import pytest
 from azure.servicebus import ServiceBusMessage
 
+from shared.idempotency import Holding, Line
 from tests.operations.stuck_work.test_session_repair import (
     QUEUE,
     SESSION,
@@ -19,6 +20,7 @@ from tests.operations.stuck_work.test_session_repair import (
     fix,
     next_step,
     send,
+    settle_next,
     working,
 )
 from tests.support.hotel import booking
@@ -197,3 +199,27 @@ async def test_giving_up_a_message_keeps_the_dead_letters_that_share_its_id(hote
 
     await follow(hotel, ["sessions", "repair", f"{SHARED_IDS}:1", "--without", "stay", *WHY], SHARED_IDS)
     await assert_repaired(hotel, nights=2, queue=SHARED_IDS)
+
+
+@pytest.mark.parametrize(
+    ("body", "id", "advice"),
+    [
+        (booking("1"), "m", "Deploy a fix"),
+        (booking("1", nights="one"), "m", "correct the body"),
+        (booking("1", nights=2), "used", "whether it is a copy"),
+    ],
+    ids=["valid", "invalid", "reused id"],
+)
+async def test_a_message_that_failed_unread_gets_the_advice_for_its_content(hotel, body, id, advice):
+    def unavailable(delivery):
+        raise ConnectionError
+
+    await hotel.deliver(booking("1"), "used", QUEUE)
+    consumer = hotel.services.consumers[QUEUE].consumer
+    failing = replace(consumer, identity=unavailable, line=Line(1), holding=Holding(seconds=0))
+    await send(hotel, ServiceBusMessage(body, message_id=id))
+    async with hotel.services.service_bus().get_queue_receiver(QUEUE, session_id="1") as receiver:
+        await settle_next(failing, receiver)
+    [letter] = (await hotel.cli.json("dead-letters", "list"))["messages"]
+    assert letter["reason"] == "Failed"
+    assert advice in (await next_step(hotel))["advice"]
