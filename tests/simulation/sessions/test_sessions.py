@@ -5,7 +5,9 @@ from dataclasses import replace
 import pytest
 
 from .__main__ import SEARCH
+from .outages import FUNCTIONS
 from .planted import PLANTED
+from .scenario import draw_without_outages
 
 REACHED = {
     "slots",
@@ -24,18 +26,22 @@ REACHED = {
     "NoStableKey",
     "FingerprintMismatch",
 }
+WITHOUT_OUTAGES = replace(SEARCH, draw=draw_without_outages)
+SEEDS = {
+    "first": (SEARCH, [2, 3], {"slots", "opened"}),
+    "all": (WITHOUT_OUTAGES, [*range(4, 30), 40, 58, 161, 441, 629, 1050, 1158, 4169, 7120066], REACHED),
+    "outages": (SEARCH, [7, 9, 11, 25, 29, 243], {"Failed", *(f"{name} failed" for name in FUNCTIONS)}),
+}
 
 
-@pytest.mark.parametrize(
-    "seeds", [range(2, 4), [*range(4, 30), 40, 58, 161, 441, 629, 1050, 1158]], ids=["first", "all"]
-)
-def test_the_printed_commands_repair_every_incident_in_order(seeds):
+@pytest.mark.parametrize(("search", "seeds", "expected"), SEEDS.values(), ids=SEEDS)
+def test_the_printed_commands_repair_every_incident_in_order(search, seeds, expected):
     reached = set()
     for seed in seeds:
-        covered, failure = SEARCH.summarize(seed)
-        assert failure is None, SEARCH.explain(seed)
+        covered, failure = search.summarize(seed)
+        assert failure is None, search.explain(seed)
         reached |= covered
-    assert reached >= (REACHED if len(seeds) > 3 else {"slots", "opened"})
+    assert reached >= expected
 
 
 @pytest.mark.parametrize("bug", PLANTED)
