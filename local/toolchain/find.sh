@@ -74,7 +74,7 @@ python_advice() {
     elif command -v brew >/dev/null; then
         echo 'brew install python@3.13'
     else
-        echo 'uv python install 3.13    # uv is at https://docs.astral.sh/uv/'
+        printf '%s\n' 'uv python install 3.13' 'You can get uv from https://docs.astral.sh/uv/.'
     fi
 }
 

@@ -1,34 +1,31 @@
 """Sets up a copy of the project with real downloads, and checks out projects as Git for Windows does."""
 
 import os
-import shutil
-import subprocess
 import sys
 from pathlib import Path
 
 import pytest
 
-from tests.distribution.conftest import copy_checkout, run
+from tests.distribution.conftest import ROOT, copy_checkout, run
 from tests.support.machine import write_script
 from tests.support.proxy import refusing_proxy
 from tests.support.terminal import run_in
 
-IS_OLDER = "import sys; sys.exit(not (3, 10) <= sys.version_info < (3, 13))"
 
-
-def unsuitable_python():
-    """Return a script that runs the system's older Python, or else this one as if it lacked ensurepip."""
-    system = shutil.which("python3", path=os.defpath)
-    if system and subprocess.call([system, "-c", IS_OLDER]) == 0:  # noqa: S603
-        return f'exec {system} "$@"'
-    return f'case "$*" in *ensurepip*) exit 1;; esac; exec "{sys.executable}" "$@"'
+@pytest.fixture
+def apples_python(tmp_path, ca_bundle):
+    """Download Python 3.9, which is the version in Apple's developer tools."""
+    link = tmp_path / "apple/python"
+    environment = os.environ | {"PYTHON": sys.executable, "SSL_CERT_FILE": ca_bundle}
+    run("sh", ROOT / "local/toolchain/download.sh", "python=3.9", link, env=environment)
+    return link / "bin/python"
 
 
 @pytest.mark.timeout(1800)
-def test_make_run_gets_python_and_node_and_then_works_behind_a_proxy(tmp_path, system_tools, ca_bundle):
+def test_make_run_gets_python_and_node_and_then_works_behind_a_proxy(tmp_path, system_tools, ca_bundle, apples_python):
     home = tmp_path / "my home"
     clone = copy_checkout(home / "shop")
-    write_script(home / "bin/python3", unsuitable_python())
+    write_script(home / "bin/python3", f'exec "{apples_python}" "$@"')
     from_make = ("PYTHON", "MAKE", "MFLAGS", "XDG_CACHE_HOME")
     environment = {name: value for name, value in os.environ.items() if not name.startswith(from_make)}
     environment |= {"HOME": str(home), "PATH": f"{home / 'bin'}:{system_tools}", "SSL_CERT_FILE": ca_bundle}

@@ -194,6 +194,20 @@ def test_an_incomplete_environment_is_created_again(machine, missing):
     assert (machine.clone / ".venv/bin" / missing).exists()
 
 
+@pytest.mark.parametrize(
+    ("output", "is_created_again"),
+    [("ERROR: No matching distribution found for htpx", False), ("Installing collected packages: httpx", True)],
+)
+def test_a_failure_of_pip_discards_the_environment_only_if_it_had_begun_to_install(machine, output, is_created_again):
+    machine.install({"python3": f'{PYTHON}[ "$2" != pip ] || {{ echo "{output}"; exit 1; }}'})
+    assert output in machine.make(exit_code=2)
+
+    machine.install(OWN_PYTHON)
+    retried = machine.make()
+    assert "Installing Python packages" in retried
+    assert ("Creating .venv" in retried) == is_created_again
+
+
 def test_a_renamed_clone_gets_a_new_environment_once(machine):
     machine.make()
     machine.clone = machine.clone.rename(machine.home / "bikes")
