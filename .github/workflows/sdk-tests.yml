@@ -13,7 +13,7 @@ permissions:
 
 jobs:
   sdk-tests:
-    runs-on: ubuntu-latest
+    runs-on: ubuntu-24.04
     timeout-minutes: 240
     strategy:
       fail-fast: false

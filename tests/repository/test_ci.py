@@ -36,7 +36,7 @@ def make_calls(tmp_path, tmp_path_factory, system_tools):
 
     tools = tmp_path / "bin"
     write_script(tools / "python3.13", OPTIMISED)
-    for tool in ("make", "chromium", "bicep", "actionlint", "pwsh"):
+    for tool in ("make", "chromium", "bicep", "actionlint", "pwsh", "zsh"):
         write_script(tools / tool, '(IFS="|"; echo "$*")')
     write_script(tools / "apt-get", "exit 100")
     cache = str(tmp_path_factory.mktemp("cache"))
@@ -79,6 +79,19 @@ def test_only_the_slow_tests_move_to_an_optimised_python(make_calls, tmp_path, s
     for name, text in scripts.items():
         write_script(tmp_path / name, text)
     assert make_calls("") == [["test"], ["test-slow", "TESTS=", *variables]]
+
+
+def test_a_missing_zsh_is_installed_for_the_tests(make_calls, tmp_path):
+    (tmp_path / "bin/zsh").unlink()
+    write_script(tmp_path / "bin/conda", 'mkdir -p "$5/bin"; cp bin/pwsh "$5/bin/${9%=*}"')
+    write_script(tmp_path / "bin/make", 'zsh "$1"')
+    assert make_calls("") == [["test"], ["test-slow"]]
+
+
+def test_no_workflow_runs_on_an_ubuntu_image_that_can_change_its_release():
+    files = [*ROOT.glob(".github/workflows/*.yml"), *ROOT.glob("shared/**/*.yml.template")]
+    images = {job["runs-on"] for file in files for job in yaml.safe_load(file.read_text())["jobs"].values()}
+    assert "ubuntu-latest" not in images
 
 
 def test_another_virtual_environment_leaves_the_usual_one_alone():

@@ -4,7 +4,7 @@ import os
 import re
 from pathlib import Path
 
-_HIDDEN = re.compile(r"(python|pip)[\d.]*|node|nodejs|npm|npx|conda|micromamba|brew|apt-cache")
+_HIDDEN = re.compile(r"(python|pip)[\d.]*|node|nodejs|npm|npx|conda|micromamba|brew|apt-cache|zsh")
 
 
 def write_script(path, text):
