@@ -166,17 +166,21 @@ def _print_next_commands(invocation: Invocation, folder: Path, result: _Result, 
     if commands or not infra:
         commands.append(f"{program} dev")
     if not infra and result.needs_topology:
-        commands.append(f"{program} doctor  # says where {FILE_NAME} differs from your resources in Azure")
+        commands.append(f"{program} doctor")
     if not infra:
-        commands.append(
-            f"{program} topology --predeploy  # checks the keys, the app settings and the library's version"
-        )
-        commands.append("func azure functionapp publish APP_NAME --python  # the app needs Python 3.12 or newer")
+        commands.append(f"{program} topology --predeploy")
+        commands.append("func azure functionapp publish APP_NAME --python")
     if commands:
         output.text("\nNext:")
         if folder.resolve() != Path.cwd():
             output.line(f"  {_cd_command(folder)}")
         output.text("\n".join(f"  {each}" for each in commands))
+    if not infra:
+        output.text("")
+        if result.needs_topology:
+            output.line(f"`doctor` says where {FILE_NAME} differs from your resources in Azure.")
+        output.line("`topology --predeploy` checks the keys, the app settings and the library's version.")
+        output.line("In Azure, the app needs Python 3.12 or newer.")
 
 
 def _refresh(

@@ -25,12 +25,6 @@ def blocks(page, heading):
     ]
 
 
-def with_alternative(line):
-    """Return a command with the argument that its comment offers after "or"."""
-    found = re.fullmatch(r'(.*?)"[^"]*" +# or ("[^"]*")', line)
-    return found[1] + found[2] if found else line
-
-
 class User:
     """`placeholders` maps texts of the manual, such as the path of the clone, to this user's own."""
 

@@ -4,36 +4,15 @@ To pass, join the steps with `&&`, put no comment between them, and quote each `
 """
 
 import re
-import textwrap
 
 import pytest
 
 from tests.support.recipes import SHELLS, Shell
 
-from .markdown import markdown_files
-from .pages import ROOT
+from .markdown import shell_blocks
 
-_BLOCK = re.compile(r"(?ms)^ *(?P<fence>```+)(?P<language>\w*)[^\n]*\n(?P<text>.*?)^ *(?P=fence) *$")
-_PROMPTED = re.compile(r"(?m)^\$ ((?:.*(?:\\|&&)\n)*.*)")
 _AZURE_COMMAND = re.compile(r"\b(az|azd|func azure) ")
-
-
-def commands_of(block):
-    text = textwrap.dedent(block["text"])
-    if block["language"] == "console":
-        return "\n".join(_PROMPTED.findall(text))
-    return text if block["language"] in ("", "sh", "bash", "shell") else ""
-
-
-def find_recipes():
-    """Search the Markdown files, and the templates of the README that `init` writes."""
-    for file in [*markdown_files(), *sorted((ROOT / "shared").rglob("*.md.template"))]:
-        blocks = map(commands_of, _BLOCK.finditer(file.read_text(encoding="utf-8")))
-        for number, recipe in enumerate(filter(_AZURE_COMMAND.search, blocks), start=1):
-            yield f"{file.relative_to(ROOT)}-{number}", recipe
-
-
-RECIPES = dict(find_recipes())
+RECIPES = {name: commands for name, commands in shell_blocks() if _AZURE_COMMAND.search(commands)}
 
 
 def recipe_with(text):

@@ -48,10 +48,11 @@ _NAMESPACE = "-g GROUP --namespace-name NAMESPACE"
 
 SETUP = {
     Service.COSMOS: (
-        "Without an account key, create the container and a role on its database first:",
+        "Without an account key, create the container and a role on its database first. Unless the account is"
+        f" serverless, add --throughput {_THROUGHPUT} to the second command:",
         f"az cosmosdb sql database create -g GROUP -a ACCOUNT -n {PREFIX}",
         f"az cosmosdb sql container create -g GROUP -a ACCOUNT -d {PREFIX} -n orders --partition-key-path /orderId"
-        f" --partition-key-version 2 --ttl -1  # unless the account is serverless, add --throughput {_THROUGHPUT}",
+        " --partition-key-version 2 --ttl -1",
         f"az cosmosdb sql role assignment create -g GROUP -a ACCOUNT --scope /dbs/{PREFIX} --principal-id YOU"
         ' --role-definition-name "Cosmos DB Built-in Data Contributor"',
     ),
