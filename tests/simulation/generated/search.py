@@ -25,7 +25,7 @@ class Search:
 
     package: str
     draw: Callable[[Choices], object]
-    world: type
+    world: Callable
     """Built from a scenario and the choices of a schedule. It has `run()`, `scenario`, `log` and `reached`."""
 
     def run_seed(self, seed: int):
