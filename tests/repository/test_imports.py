@@ -5,16 +5,13 @@ from graphlib import TopologicalSorter
 from pathlib import Path
 
 import grimp
-import pytest
 
 
-@pytest.mark.parametrize("package", ["shared.idempotency", "shared.app"])
-def test_no_modules_import_each_other_in_a_ring(package):
-    graph = grimp.build_graph("shared", cache_dir=None)  # includes imports under TYPE_CHECKING
-    modules = graph.find_descendants(package)
-    imports = {module: graph.find_modules_directly_imported_by(module) for module in modules}
+def test_no_modules_import_each_other_in_a_ring():
+    graph = grimp.build_graph("shared", "local", "ops", cache_dir=None)  # includes imports under TYPE_CHECKING
+    imports = {module: graph.find_modules_directly_imported_by(module) for module in graph.modules}
     in_order = set(TopologicalSorter(imports).static_order())  # raises CycleError, which names the ring
-    assert f"{package}.errors" in in_order
+    assert "shared.idempotency.errors" in in_order
 
 
 def test_one_module_holds_what_differs_between_platforms():

@@ -1,0 +1,1 @@
+from shared.compat.sample.runtime import *
