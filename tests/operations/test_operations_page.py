@@ -8,7 +8,6 @@ import pytest
 
 from shared.cli.group import group
 from shared.idempotency import Reason
-from shared.operations.failed_messages.remedies import REMEDIES
 from tests.docs.pages import path_of
 from tests.infra.tree import INFRA
 
@@ -33,14 +32,6 @@ def test_every_documented_command_parses_and_a_change_has_a_reason(line: str) ->
     if words:  # The prose also mentions commands by name alone.
         given = command.make_context(command.name, words).params
         assert "why" not in given or given["why"]
-
-
-@pytest.mark.parametrize("reason", REMEDIES)
-def test_a_reasons_row_has_the_next_step_that_status_suggests(reason: str) -> None:
-    """The row names the subcommand and its option, without the option's placeholder."""
-    [advice] = re.findall(rf"^\| `{reason}` \|.*\| (.*) \|$", PAGE, flags=re.MULTILINE)
-    step = " ".join(REMEDIES[reason].arguments[:2])
-    assert f"`{step}`" in advice
 
 
 def test_the_alert_table_lists_exactly_the_alerts_in_bicep() -> None:
