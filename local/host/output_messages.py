@@ -50,6 +50,7 @@ def _looks_like_json(text: str) -> bool:
 
 
 def _elements(text: str, fraction: type[float | Decimal]) -> list[Any]:
+    # Invalid JSON fails the invocation. The real host's parser accepts some of it, such as single quotes.
     value = json.loads(text, parse_float=fraction, strict=False)
     return value if isinstance(value, list) else [value]
 

@@ -66,6 +66,7 @@ class Part:
     @classmethod
     async def start(cls, command: Command, log_directory: Path) -> Self:
         """Start the command beneath its guard. Raises PartFailed when guard or log are impossible."""
+        # Two sets of services that are started from one checkout use the same log files.
         log = log_directory / f"{command.name}.log"
         try:
             with _new(log) as output:

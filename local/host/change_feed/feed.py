@@ -26,6 +26,7 @@ class Feed:
         self._container = container
         self._rid = rid
         self._max_items = max_items
+        # "Now" is the time of the first read, whereas newer .NET SDKs start a second before startup.
         self._start = "Beginning" if from_beginning else "Now"
 
     async def page(self, feed_range: Mapping[str, Any], continuation: str | None) -> Page:
