@@ -173,11 +173,12 @@ class IdempotentApp(_Registry, func.FunctionApp):
         * `http_auth_level`: the default authorization level of HTTP functions, as in `FunctionApp`.
         * `database`: the name of the Cosmos DB database. It is required if the app declares a Cosmos DB container.
         * `topology`: the file that lists the app's Azure resources. It defaults to the topology.json beside
-          function_app.py, if there is one. A relative path starts in the same folder.
+          function_app.py, if there is one. A relative path starts in the folder of function_app.py.
         * `connections`: the names of the connection app settings, if they differ from the defaults.
         * `strict_topology`: whether the app fails to start if it declares a queue, topic, event hub, container or index
           path that the topology lacks. By default, the worker logs a warning.
-        * `strict`: whether likely mistakes in the app's code are errors instead of warnings. New apps should set it.
+        * `strict`: whether a likely mistake (code that is probably wrong, but could be right) causes an error instead
+          of a warning. New apps should set it.
         """
         func.FunctionApp.__init__(self, http_auth_level)
         self._configure(database, topology, connections, strict)
@@ -208,9 +209,10 @@ class IdempotentApp(_Registry, func.FunctionApp):
 class IdempotentBlueprint(_Registry, func.Blueprint):
     """A `Blueprint` with the decorators and arguments of `IdempotentApp`.
 
-    When registered on an `IdempotentApp` or another blueprint, it shares the parent's configuration. When registered on
-    a plain `FunctionApp`, it opens its own connections. It then also adds its own maintenance timers, and the change
-    feed functions that send its published messages.
+    If you register the blueprint on an `IdempotentApp` or another blueprint, it shares that parent's configuration.
+
+    If you register it on a plain `FunctionApp`, it opens its own connections and adds the library's background
+    functions itself. These are the maintenance timers, and the change feed functions that send published messages.
     """
 
     def __init__(

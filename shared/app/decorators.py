@@ -62,7 +62,7 @@ class ConsumerApi(ABC):
     def table(self, name: str, *, partition_key: str | Sequence[str]) -> Table:
         """Declare a table in the app's storage account, which consumers can use as their `container=`.
 
-        `partition_key` takes the same forms as in `container`. A consumer that stores its data in a table cannot
+        `partition_key` takes the same forms as in `app.container`. A consumer that stores its data in a table cannot
         publish messages (`publishes`) or declare external calls (`effects`).
         """
         table = Table(name, partition_key if isinstance(partition_key, str) else ",".join(partition_key))
@@ -198,28 +198,34 @@ class ConsumerApi(ABC):
         retention: timedelta = timedelta(days=28),
         wait: timedelta | None = None,
     ) -> Decorator:
-        """Run any function once for each identity. A copy gets the recorded result, and a concurrent copy waits for it.
+        """Run any function once for each message id.
 
-        Put it on an existing function, beside that function's own trigger. Unlike the `on_*` decorators, it is not
-        atomic: if the worker crashes while the function runs, part of the work may have been done.
+        A later copy of the message gets the recorded result. A copy that arrives while the function is running waits
+        for that result.
 
-        * `name`: a name for the work. The deduplication key is this name and the id, so the name must be unique in the
-          storage account, and must not change.
+        Put this decorator on an existing function, beside that function's own trigger. Unlike the `on_*` decorators, it
+        is not atomic: if the worker crashes while the function runs, part of the work may have been done.
+
+        * `name`: a name for the work. It is combined with the message's id to form the deduplication key, so the name
+          must be unique in the storage account, and must not change.
         * `identity`: a function that returns the id. It receives the trigger's argument, or the first argument of a
           function that has no trigger.
-        * `fingerprint`: a function of the same argument that returns the content that a copy must repeat. A message
-          with a known id and other content is then saved for an operator (parked).
+        * `fingerprint`: a function that returns the content that must be equal in every copy. It receives the same
+          argument as `identity`. A message with a known id but different content is parked.
         * `in_doubt`: what happens after a crash. With `"repeat"`, the next copy runs the function again. With `"stop"`,
-          copies are parked until an operator has found out whether the work was done. `"stop_on_error"` also stops
-          after a 5xx response or any exception except `NotPerformed`, which suits a payment.
-        * `outputs`: with `"repeat"`, a copy sets the output bindings to their recorded values again. With `"skip"`, it
-          does not: if the write fails, it is not retried, and the message counts as done. If a binding overwrites
-          a document, blob or row, set this option explicitly, because a repeated write can replace newer data.
-        * `container`: where the keys are kept. The default is a table in the app's storage account, which is created on
-          first use.
-        * `retention`: how long a finished key is kept. A copy that arrives later runs the function again.
-        * `wait`: how long a call waits for a concurrent copy or for the store. The default is four minutes, but at
-          most half of `functionTimeout`, and 200 seconds for HTTP.
+          copies are parked until an operator has found out whether the work was done. `"stop_on_error"`, which suits a
+          payment, is like `"stop"`, but also treats a 5xx response or an exception as a crash. To allow a retry when no
+          work was done, raise `NotPerformed`.
+        * `outputs`: whether a copy writes to the output bindings. With `"repeat"`, it writes the first run's values
+          again, which can overwrite newer data in a document, blob or row. With `"skip"`, it writes nothing, so the
+          output is lost if the first run's write failed.
+        * `container`: where the markers are kept. The default is a table in the app's storage account, which is created
+          on first use.
+        * `retention`: how long the marker of a finished message is kept. A copy that arrives later runs the function
+          again.
+        * `wait`: how long a call waits while another copy is running or the marker store is unavailable. The default is
+          200 seconds for an HTTP trigger, and four minutes for other triggers. If half of `functionTimeout` is shorter,
+          that is the default instead.
         """
 
         def protect(target: Any, /) -> Any:
@@ -271,7 +277,7 @@ class ConsumerApi(ABC):
         * `container`: the container that holds the documents.
         * `model`: the response contains only the fields of this model.
         * `writable`: whether to add a PUT function named `put_<name>`, which uses ETags for optimistic concurrency.
-        * `read`: a function that builds the document from a PUT's id and body. Setting it also enables `writable`.
+        * `read`: a function that builds the document from a PUT's id and body. Passing it implies `writable=True`.
         * `is_name`: a function that returns whether an id is valid. An invalid id gets a 404 response.
         * `created_by`: the name of the queue or subscription consumer that creates these documents. A PUT that creates
           a document then runs that consumer's handler, instead of writing the document directly.

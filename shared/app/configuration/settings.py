@@ -30,8 +30,8 @@ class Service(StrEnum):
 class Connections:
     """The name of each service's connection.
 
-    As in an Azure Functions binding, it is either the name of an app setting that holds a connection string, or the
-    prefix of the settings of an identity-based connection.
+    As in an Azure Functions binding, a connection name is either the name of an app setting that holds a connection
+    string, or the prefix of the settings of an identity-based connection.
     """
 
     cosmos: str = "CosmosConnection"

@@ -23,7 +23,7 @@ def warn_once(message: str, *args: str) -> None:
 
 
 class LikelyMistake(ValueError):
-    """A strict app did something that probably gives a wrong result. The message says what, and how to correct it."""
+    """An app with `strict=True` did something that is probably wrong. The error says how to correct it."""
 
 
 class Mistakes:

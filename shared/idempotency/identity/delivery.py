@@ -45,7 +45,8 @@ class Delivery:
     """One delivery of a message, independent of the transport. Handlers find it at `work.delivery`."""
 
     source: str
-    """The scope in which ids are unique: the queue's or hub's name, a hub's partition, or a CloudEvent's `source`."""
+    """Where the message came from: the queue's or hub's name, a hub's partition, or a CloudEvent's `source`. Message
+    ids need to be unique only within one source."""
     message_id: str | None
     """The id that the producer set, or None if there is none. The id has not been validated."""
     body: bytes = field(repr=False)
@@ -67,7 +68,7 @@ class Delivery:
     correlation_id: str | None = None
     """The id that links the messages of one conversation. It is used for logging, never for deduplication."""
     enqueued_at: datetime | None = None
-    """The time at which the broker accepted this copy. It is not part of the key or the fingerprint."""
+    """The time at which the broker accepted this copy. It plays no part in deduplication."""
     position_enqueued_at: datetime | None = field(default=None, repr=False, compare=False)
     """If `message_id` is a sequence number (`keyless=True`), the time at which the hub gave the event that number.
 
@@ -82,7 +83,7 @@ class Delivery:
     attributes: Mapping[str, str] = field(default_factory=lambda: NO_ATTRIBUTES, repr=False, compare=False)
     """The attributes of a CloudEvent or an Event Grid event, including extensions. Empty for any other message.
 
-    Every value is text, as in an HTTP header, so that it is the same in every content mode.
+    Every value is text, as in an HTTP header, whether the CloudEvent arrived in binary or structured mode.
     """
     rejection: Rejection | None = field(default=None, repr=False, compare=False)
     """A transport sets this if it cannot read the message. The consumer then rejects the message with this error."""

@@ -13,7 +13,8 @@ class Occurrence:
     """The message of a timer's handler: one scheduled time. Repeated runs for that time get the same occurrence."""
 
     schedule: str
-    """The schedule's name, which is part of the key. After a rename, occurrences can run again."""
+    """A name for the schedule, such as `"daily"`. It is part of the deduplication key, so if you change it, times that
+    were already processed can run again."""
     due: datetime
     """The scheduled time, in UTC and whole seconds."""
     step: str = ""

@@ -53,9 +53,10 @@ class Run:
         return self._mock_calls[dependency]
 
     def results(self) -> list[Any]:
-        """Return the committed result of each input, in the order of `messages`, or None if it committed nothing.
+        """Return the handler's result for each input, in the order of `messages`.
 
-        An input with several receivers or events has an entry for each.
+        The result is None if nothing was committed. An input that reaches several consumers, or holds several events,
+        adds one result for each consumer or event.
         """
         return [next(iter(job.results), None) for job in self._jobs if not job.ancestors]
 
