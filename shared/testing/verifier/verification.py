@@ -75,7 +75,7 @@ async def verify(
     * The function that you pass as `invariant` fails.
 
     `verify` also reports *likely mistakes*: code that is probably wrong, but could be right. They fail the test if the
-    app has `strict=True`, and are otherwise warnings. It finds those that a running app reports, and two more:
+    app has `strict=True`, and are otherwise warnings. `verify` finds the same mistakes as a running app, and two more:
 
     * An asyncio task finishes after the handler that started it.
     * A handler returns a result that could not occur if messages ran one at a time, such as the same ticket number for
