@@ -1,7 +1,9 @@
 """Describes what each consumer's key, partition and fingerprint depend on. `topology` keeps this in topology.json.
 
 Two descriptions should be equal if the code gives every message the same values. So constraints that only reject a
-value are left out, and a field is named as it is in the JSON body.
+value are left out, and a field is named as it is in the JSON body. Some conversions are not seen: those in
+`__post_init__`, `model_post_init`, pydantic's older `@validator`, an enum, a custom type, a `dict` field, or a nested
+model that is defined after the outer one.
 
 The descriptions are a stored format, because users' files are compared with them as text. Do not reword them, or an
 unchanged app is told that its keys have changed.
