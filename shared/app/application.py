@@ -212,7 +212,7 @@ class IdempotentBlueprint(_Registry, func.Blueprint):
     If you register the blueprint on an `IdempotentApp` or another blueprint, it shares that parent's configuration.
 
     If you register it on a plain `FunctionApp`, it opens its own connections and adds the library's background
-    functions itself. These are the maintenance timers, and the change feed functions that send published messages.
+    functions itself, such as those that send published messages.
     """
 
     def __init__(

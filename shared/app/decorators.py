@@ -81,10 +81,9 @@ class ConsumerApi(ABC):
 
         * `name`: the queue's name, or `%Setting%` to read it from an app setting.
         * `sessions`: whether the queue uses sessions, so that every message needs a session id.
-        * `when_refused`: what happens to later messages if the broker permanently rejects one. By default the rejected
-          message is set aside (parked) for an operator, and later messages are sent.
+        * `when_refused`: what happens to later messages if the broker permanently rejects one.
         * `send_immediately`: whether to send right after the commit, without waiting for the change feed. Messages can
-          then arrive out of order, so it cannot be combined with `sessions` or `WhenRefused.KEY_WAITS`.
+          then arrive out of order.
         """
         return self._entity(
             Entity(name, DestinationKind.QUEUE, sessions, WhenRefused(when_refused), send_immediately=send_immediately)
@@ -180,7 +179,7 @@ class ConsumerApi(ABC):
     def on_timer(self, schedule: str, **options: Unpack[TimerOptions]) -> Decorator:
         """Run a handler on a schedule. Each scheduled time, passed as an `Occurrence`, is processed once.
 
-        A timer requires the option `name`, which identifies its runs even if the schedule changes.
+        The option `name` identifies the runs, even if the schedule changes.
 
         * `schedule`: an NCRONTAB expression such as `0 0 * * * *`, or `%Setting%` to read it from an app setting.
         """
@@ -203,11 +202,11 @@ class ConsumerApi(ABC):
         A later copy of the message gets the recorded result. A copy that arrives while the function is running waits
         for that result.
 
-        Put this decorator on an existing function, beside that function's own trigger. Unlike the `on_*` decorators, it
-        is not atomic: if the worker crashes while the function runs, part of the work may have been done.
+        Put this decorator beside the function's own trigger. Unlike the `on_*` decorators, it is not atomic: if the
+        worker crashes while the function runs, part of the work may have been done.
 
-        * `name`: a name for the work. It is combined with the message's id to form the deduplication key, so the name
-          must be unique in the storage account, and must not change.
+        * `name`: a name for the work. It is part of the deduplication key, so it must be unique in the storage account,
+          and must not change.
         * `identity`: a function that returns the id. It receives the trigger's argument, or the first argument of a
           function that has no trigger.
         * `fingerprint`: a function that returns the content that must be equal in every copy. It receives the same
@@ -224,8 +223,7 @@ class ConsumerApi(ABC):
         * `retention`: how long the marker of a finished message is kept. A copy that arrives later runs the function
           again.
         * `wait`: how long a call waits while another copy is running or the marker store is unavailable. The default is
-          200 seconds for an HTTP trigger, and four minutes for other triggers. If half of `functionTimeout` is shorter,
-          that is the default instead.
+          200 seconds for an HTTP trigger, and four minutes for other triggers, but at most half of `functionTimeout`.
         """
 
         def protect(target: Any, /) -> Any:

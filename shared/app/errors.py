@@ -11,7 +11,7 @@ class DeclarationError(ValueError):
 
 
 class SettingsError(Exception):
-    """App settings are missing or invalid. The message names each setting and never includes a value."""
+    """App settings are missing or invalid."""
 
 
 class UnusableSetting(TransientFailure, LookupError):

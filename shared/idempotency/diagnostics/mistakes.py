@@ -23,7 +23,7 @@ def warn_once(message: str, *args: str) -> None:
 
 
 class LikelyMistake(ValueError):
-    """An app with `strict=True` did something that is probably wrong. The error says how to correct it."""
+    """An app with `strict=True` did something that is probably wrong."""
 
 
 class Mistakes:

@@ -50,7 +50,7 @@ class Delivery:
     message_id: str | None
     """The id that the producer set, or None if there is none. The id has not been validated."""
     body: bytes = field(repr=False)
-    """The unchanged payload. It may be empty; the consumer's parser decides whether that is valid."""
+    """The unchanged payload, which may be empty."""
     attempt: int = 1
     """The broker's delivery count, starting at 1."""
     properties: Mapping[str, Property] = field(default_factory=_no_properties, repr=False)
@@ -66,9 +66,9 @@ class Delivery:
     session_id: str | None = None
     """The id of the message's session, if the entity uses sessions."""
     correlation_id: str | None = None
-    """The id that links the messages of one conversation. It is used for logging, never for deduplication."""
+    """The id that links the messages of one conversation."""
     enqueued_at: datetime | None = None
-    """The time at which the broker accepted this copy. It plays no part in deduplication."""
+    """The time at which the broker accepted this copy."""
     position_enqueued_at: datetime | None = field(default=None, repr=False, compare=False)
     """If `message_id` is a sequence number (`keyless=True`), the time at which the hub gave the event that number.
 
@@ -83,7 +83,7 @@ class Delivery:
     attributes: Mapping[str, str] = field(default_factory=lambda: NO_ATTRIBUTES, repr=False, compare=False)
     """The attributes of a CloudEvent or an Event Grid event, including extensions. Empty for any other message.
 
-    Every value is text, as in an HTTP header, whether the CloudEvent arrived in binary or structured mode.
+    Every value is text.
     """
     rejection: Rejection | None = field(default=None, repr=False, compare=False)
     """A transport sets this if it cannot read the message. The consumer then rejects the message with this error."""

@@ -19,8 +19,7 @@ from .handler_thread import HandlerThread
 class SyncUnitOfWork:
     """The `work` argument of a `def` handler. It has the attributes and methods of `UnitOfWork`, without `await`.
 
-    The handler runs in a thread, so a read or an external call blocks only that handler. After the handler has timed
-    out, every method raises `asyncio.CancelledError`.
+    After the handler has timed out, every method raises `asyncio.CancelledError`.
     """
 
     def __init__(self, work: UnitOfWork, thread: HandlerThread) -> None:

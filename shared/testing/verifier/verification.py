@@ -56,38 +56,29 @@ async def verify(
     `verify` runs the messages many times. Each run follows a *schedule*: one order in which the handlers' reads, writes
     and external calls take turns, and the faults to inject.
 
-    External calls that are declared as effects are always faked, so neither they nor the look-ups of their results
-    reach a real service.
+    Effects and their look-ups are always faked.
 
     Raises `AssertionError`, with the shortest failing schedule found, in these cases:
 
     * The documents and published messages could not have resulted from processing each message once, one at a time.
-    * An effect's call is made twice, or is made for a message that never commits.
-    * A handler runs again after a conflict and no longer needs its earlier call, but does not undo it, for example with
-      a refund.
-    * An effect was called with a value, such as a price, that changed before the handler committed. `verify` takes the
-      values from the `request=` of `work.effect`, or else from the strings and numbers that you bound to the call with
-      `functools.partial`.
-    * Two different messages to one queue or topic have the same id, so that the broker would drop one.
-    * One of the app's consumers rejects a message that the app published, because it is invalid or reuses an id.
+    * An effect's call is made twice, is made for a message that never commits, or is not undone when the handler no
+      longer needs it.
+    * An effect was called with a value, such as a price, that changed before the handler committed. `verify` sees only
+      the values in `request=`, or else those bound with `functools.partial`.
+    * A published message is invalid for one of the app's own consumers, or reuses the id of a different message.
     * A task or helper that was not awaited uses the unit of work.
     * A handler raises an unexpected exception, or a message is invalid or never completes.
     * The function that you pass as `invariant` fails.
 
-    `verify` also reports *likely mistakes*: code that is probably wrong, but could be right. They fail the test if the
-    app has `strict=True`, and are otherwise warnings. `verify` finds the same mistakes as a running app, and two more:
-
-    * An asyncio task finishes after the handler that started it.
-    * A handler returns a result that could not occur if messages ran one at a time, such as the same ticket number for
-      two requests.
+    `verify` also reports likely mistakes, such as a task that outlives its handler, or the same ticket number in the
+    results of two requests. They fail the test only if the app has `strict=True`.
 
     * `app`: the app or blueprint to run.
     * `messages`: 1 to 26 inputs. A tuple stands for `Message(source, body)`.
     * `documents`: a `(container, partition, document)` tuple for each document that exists at the start. The
       container is a name, or the object from `app.container` or `app.table`.
     * `ignore`: names or dotted paths of fields that may differ between runs, such as timestamps. For a field of the
-      handler's result, write a path such as `result.count`. In handlers' results and the arguments of external calls,
-      `verify` recognises generated ids and times by itself.
+      handler's result, write a path such as `result.count`.
     * `invariant`: a function or coroutine function that receives the `Run` of each schedule. It fails by raising, or by
       returning a false value other than None.
     * `effects`: fakes for external calls, as for `Harness`.
