@@ -16,6 +16,7 @@ def token_problem(error: Exception, sign_in: str = "") -> str | None:
     """Describe the error if a credential caused it. `sign_in` describes the identity.
 
     The credential's own text is left out, because it can quote the endpoint's response.
+    A failure to renew a token is such an error too, even before the old token expires.
     """
     cause = _credential_error(error)
     if cause is None:

@@ -1,6 +1,7 @@
 """Converts a parked event (a rejected event saved for an operator) to a Table storage row.
 
-Parts that are too large for a row go into blobs.
+Parts that are too large for a row go into blobs. Properties lose AMQP types such as `Guid`, so a resubmitted event has
+strings or numbers in their place.
 
 The limits are from Microsoft Learn, "Understanding the Table service data model" and "Naming and referencing
 containers, blobs, and metadata". A key has at most 1 KiB and no `/ \\ # ?` or control characters. A property has at
