@@ -1,6 +1,8 @@
 """Logs the traceback of a failing handler once for each message, for use during development.
 
 An exception's text may quote the message body, so this is off unless `IDEMPOTENCY_LOG_TRACEBACKS` is `true`.
+That setting also moves the record of an HTTP 500 from the table `traces` to `exceptions`. `status` then misses
+exceptions in a route's `caller=` and `verify=`.
 """
 
 import logging
