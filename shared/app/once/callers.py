@@ -20,7 +20,10 @@ UNFINISHED: ContextVar[list[Exception] | None] = ContextVar("idempotent_consumer
 
 
 def guarded(function: Callable[..., Any]) -> Callable[..., Any]:
-    """Make the function fail if a `once` call in it has given up, even if the function has caught that exception."""
+    """Make the function fail if a `once` call in it has given up, even if the function has caught that exception.
+
+    This misses a helper that runs in the app's own thread pool, or whose caller is on a plain `func.Blueprint`.
+    """
 
     def call(args: Sequence[Any], kwargs: Mapping[str, Any]) -> Any:
         with _raising_unfinished():
