@@ -18,7 +18,7 @@ from pydantic import AfterValidator, BaseModel, Field, HttpUrl, RootModel, Secre
 from pydantic_core import core_schema
 
 from shared.app import Adapters, DeclarationError, IdempotentApp, Runtime
-from shared.idempotency import Delivery, Duplicate, LikelyMistake, Processed, Versions
+from shared.idempotency import Delivery, Duplicate, LikelyMistake, Processed, TransientFailure, Versions
 from shared.stores.memory import MemoryStore
 from shared.testing import Harness, LikelyMistakeWarning
 from tests.support.faulty_store import FaultyStore
@@ -324,6 +324,21 @@ async def test_a_copy_is_a_duplicate_if_version_0_2_derived_another_key_from_a_d
     first = await line_consumer(store, parse=as_version_0_2, **{option: field}).consume(line("12.50"))
     copy = await line_consumer(store, **{option: field}).consume(line("12.50"))
     assert (type(first), type(copy), copy.result) == (Processed, Duplicate, first.result)
+
+
+async def test_an_outage_that_begins_after_the_new_key_is_computed_does_not_hide_the_old_marker():
+    store = MemoryStore("p")
+    calls = []
+
+    def partition(delivery):
+        calls.append(delivery)
+        if len(calls) == 2:
+            raise TransientFailure("The registry is down.")
+        return "a"
+
+    await line_consumer(store, parse=as_version_0_2, identity="reference").consume(line("12.50"))
+    copy = await line_consumer(store, identity="reference", partition=partition).consume(line("12.50"))
+    assert isinstance(copy, Duplicate)
 
 
 @pytest.mark.parametrize(

@@ -6,7 +6,7 @@ from dataclasses import replace
 import pytest
 
 from shared.app import IdempotentApp
-from shared.idempotency import Delivery, DeliveryEnded, Replace, State, UnitOfWork
+from shared.idempotency import Delivery, DeliveryEnded, Replace, State, TransientFailure, UnitOfWork
 from shared.idempotency.diagnostics.mistakes import warn_once
 from shared.operations.failed_messages.edits import Edit
 from shared.operations.failed_messages.identification import deliveries_of
@@ -78,6 +78,36 @@ async def test_a_resend_processed_before_the_option_was_set_stays_a_duplicate(tr
     assert await before.send({}, "r1", properties=RESEND) == "Processed"
     after = Receiver(store=before.store, trust_original_message_id=trusted)
     assert await after.send({}, "r1", properties=RESEND) == "Duplicate"
+
+
+@pytest.mark.parametrize("error", [TransientFailure, ConnectionError, TimeoutError])
+async def test_an_outage_in_the_apps_function_does_not_hide_the_marker_of_such_a_resend(error):
+    errors = [error("The registry is down.")]
+
+    def partition(delivery):
+        if delivery.message_id == "r1" and errors:
+            raise errors.pop()
+        return "p"
+
+    before = Receiver()
+    await before.send({}, "r1", properties=RESEND)
+    after = Receiver(store=before.store, trust_original_message_id=True, partition=partition)
+
+    assert await after.send({}, "r1", properties=RESEND) == "Duplicate"
+    assert errors == []
+
+
+async def test_a_message_does_not_wait_for_a_body_that_only_an_earlier_release_would_have_read():
+    def partition(delivery):
+        if delivery.body == b"envelope":
+            raise TransientFailure("The registry has no such schema.")
+        return "p"
+
+    receiver = Receiver(partition=partition)
+    envelope = Delivery(source="q", message_id="m1", body=b"envelope")
+    await receiver.consumer.consume(Delivery(source="q", message_id="e1", body=b"data", legacy=((envelope,),)))
+
+    assert [delivery.message_id for delivery in receiver.processed] == ["e1"]
 
 
 @pytest.mark.parametrize(
