@@ -6,7 +6,7 @@ from datetime import timedelta
 from pydantic import BaseModel, field_serializer, model_validator
 
 from shared.app import Answer, IdempotentApp
-from shared.idempotency import Done, Effect, Occurrence, State, TransientFailure, UnitOfWork, Versions
+from shared.idempotency import Done, Effect, Occurrence, State, SyncUnitOfWork, TransientFailure, UnitOfWork, Versions
 from tests.support.effect_bench import START
 
 ENVIRONMENT = {"Region": "west"}
@@ -24,7 +24,7 @@ async def history_of(store, order=ORDER):
     return document.body["steps"] if document else []
 
 
-def failing_app(decorator, functions, trip, **options):
+def failing_app(decorator, functions, trip, *, in_thread=False, **options):
     """Declare one consumer that uses the named functions.
 
     Each function first calls `trip` with its own name and the message's number, and fails if that raises.
@@ -33,17 +33,7 @@ def failing_app(decorator, functions, trip, **options):
     orders = app.container("orders", partition_key="/order")
     model = _model(trip)
     calls = _HandlerCalls(app, functions, trip)
-
-    async def add_step(step: model, work: UnitOfWork) -> model:
-        trip("handler", step.n)
-        await calls.make(step.n, work)
-        history = await work.get("history") or {"id": "history", "steps": []}
-        work.create({"id": f"step-{step.n}"})
-        work.upsert(history | {"steps": [*history["steps"], step.n]})
-        return step
-
-    async def run_step(run: Occurrence, work: UnitOfWork) -> model:
-        return await add_step(model(order=ORDER, n=run.due.second), work)
+    add_step, run_step = (_def_handlers if in_thread else _async_handlers)(model, calls)
 
     def latest_step(step: model) -> State:
         trip("handler", step.n)
@@ -62,6 +52,42 @@ def failing_app(decorator, functions, trip, **options):
         options |= rows[function]
     getattr(app, decorator)(*source, **options)(handler)
     return app
+
+
+def _async_handlers(model, calls):
+    async def add_step(step: model, work: UnitOfWork) -> model:
+        async def perform(key):
+            calls.perform(step.n, key)
+
+        calls.begin(step.n)
+        if calls.has_effect:
+            await work.effect("call", perform)
+        return _append(step, await work.get("history"), work)
+
+    async def run_step(run: Occurrence, work: UnitOfWork) -> model:
+        return await add_step(model(order=ORDER, n=run.due.second), work)
+
+    return add_step, run_step
+
+
+def _def_handlers(model, calls):
+    def add_step(step: model, work: SyncUnitOfWork) -> model:
+        calls.begin(step.n)
+        if calls.has_effect:
+            work.effect("call", lambda key: calls.perform(step.n, key))
+        return _append(step, work.get("history"), work)
+
+    def run_step(run: Occurrence, work: SyncUnitOfWork) -> model:
+        return add_step(model(order=ORDER, n=run.due.second), work)
+
+    return add_step, run_step
+
+
+def _append(step, history, work):
+    history = history or {"id": "history", "steps": []}
+    work.create({"id": f"step-{step.n}"})
+    work.upsert(history | {"steps": [*history["steps"], step.n]})
+    return step
 
 
 def _model(trip):
@@ -157,24 +183,24 @@ class _HandlerCalls:
         self._n = None
         self._performed = {}
         self._setting = app.setting("Region", check=self._check)
+        self.has_effect = bool({"effect", "Effect.look_up"} & {*functions})
 
         effects = {"effects": [Effect(name="call", look_up=self._look_up, deadline=timedelta(seconds=1))]}
         self.options = {"setting.check": {}, "dependency.factory": {}, "effect": effects, "Effect.look_up": effects}
 
-    async def make(self, n, work):
-        async def perform(key):
-            self._trip("effect", n)
-            self._performed[key] = n
-            if "Effect.look_up" in self._functions:
-                raise TransientFailure("The response was lost.")
-
+    def begin(self, n):
+        self._trip("handler", n)
         self._n = n
         if "setting.check" in self._functions:
             assert self._setting.value
         if "dependency.factory" in self._functions:
             assert self._app.dependency(lambda: self._trip("dependency.factory", n)).value is None
-        if {"effect", "Effect.look_up"} & {*self._functions}:
-            await work.effect("call", perform)
+
+    def perform(self, n, key):
+        self._trip("effect", n)
+        self._performed[key] = n
+        if "Effect.look_up" in self._functions:
+            raise TransientFailure("The response was lost.")
 
     def _check(self, _value):
         self._trip("setting.check", self._n)

@@ -15,6 +15,7 @@ from azure.functions.servicebus import ServiceBusMessage
 
 from shared.app import Adapters, Runtime
 from shared.stores.memory import MemoryStore
+from shared.testing.fakes.threads import OneThreadAtATime
 from shared.testing.verifier.choices import seeded
 from shared.transports import event_hubs, http, service_bus, timer, webhooks
 from tests.support import event_batches
@@ -52,7 +53,7 @@ class VirtualHost:
             hook=None if telemetry else lambda _: None,
             clock=LoopClock(),
             random=seeded("host").random,
-            customize=_with_all_deliveries,
+            customize=_in_virtual_host,
         )
         self.restart()
 
@@ -157,7 +158,10 @@ def numbers_in(message):
     return [event["n"] for event in message] if isinstance(message, list) else [message["n"]]
 
 
-def _with_all_deliveries(_declaration, consumer):
+def _in_virtual_host(_declaration, consumer):
+    if threads := getattr(consumer, "threads", None):
+        OneThreadAtATime(asyncio.get_running_loop()).add(threads)
+
     line = getattr(consumer, "line", None)
     return replace(consumer, line=replace(line, max_deliveries=MAX_DELIVERIES)) if line else consumer
 

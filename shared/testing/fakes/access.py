@@ -2,7 +2,7 @@
 
 import asyncio
 from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping
-from contextlib import contextmanager, suppress
+from contextlib import AsyncExitStack, contextmanager, suppress
 from dataclasses import replace
 from functools import partial
 from typing import Any
@@ -70,8 +70,9 @@ class SandboxAccess(Access):
 
 
 async def _close_all(closers: list[_Close]) -> None:
-    for close in reversed(closers):
-        await close()
+    async with AsyncExitStack() as stack:
+        for close in closers:
+            stack.push_async_callback(close)
 
 
 async def _close_on_another_loop(close: _Close) -> None:

@@ -3,6 +3,7 @@
 Four messages are sent for one order, and the function fails for the second.
 """
 
+import asyncio
 import inspect
 from collections.abc import Callable
 from contextlib import nullcontext
@@ -22,7 +23,7 @@ from shared.testing import Harness
 from shared.transports import http_resource
 from tests.support.effect_bench import run_virtually
 from tests.support.failing_app import ENVIRONMENT, NUMBERS, ORDER, due_time, failing_app, history_of
-from tests.support.virtual_host import VirtualHost, now
+from tests.support.virtual_host import VirtualHost
 
 LONGEST = 15 * 60
 """The consumers' `Holding.longest`. The default of an hour would take four times as long to simulate."""
@@ -149,8 +150,9 @@ def time_of(rejection):
     return "at the limit" if LONGEST <= rejection.at < LONGEST + 240 else f"after {rejection.at:.0f} s"
 
 
-async def run(name, function, error, seconds):
+async def run(name, function, error, seconds, *, in_thread=False):
     kind = KINDS[name]
+    now = asyncio.get_running_loop().time
     calls = []
 
     def trip(called, n):
@@ -161,7 +163,7 @@ async def run(name, function, error, seconds):
 
     functions = [function, "due"] if name == "catch-up timer" else [function]
     holding = Holding(longest=timedelta(seconds=LONGEST))
-    app = failing_app(kind.decorator, functions, trip, holding=holding, **kind.options)
+    app = failing_app(kind.decorator, functions, trip, in_thread=in_thread, holding=holding, **kind.options)
     host = VirtualHost(app, environment=ENVIRONMENT)
 
     sender_sees_failure = await send_all(host, name)
@@ -184,6 +186,14 @@ def test_a_failure_of_any_function_is_treated_like_the_handlers(kind, failure):
     for function in sorted(KINDS[kind].functions):
         case = (kind, function, *FAILURES[failure])
         assert run_virtually(run(*case)) == expected(*case), function
+
+
+@pytest.mark.parametrize("failure", FAILURES)
+@pytest.mark.parametrize("kind", [name for name, kind in KINDS.items() if "latest_state" not in kind.options])
+def test_a_def_handler_changes_no_ending(kind, failure):
+    for function in sorted(KINDS[kind].functions):
+        case = (kind, function, *FAILURES[failure])
+        assert run_virtually(run(*case, in_thread=True)) == expected(*case), function
 
 
 def failing_once(function, error):
@@ -245,6 +255,21 @@ async def test_a_resource_leaves_the_retry_to_its_client(function, error, status
     request = func.HttpRequest("PUT", "/api/orders/o1", route_params={"id": ORDER}, body=b"{}")
 
     assert [(await http_resource.put(resource, request)).status_code for _ in range(2)] == [status, 201]
+
+
+async def test_a_dependency_that_fails_to_close_leaves_no_other_open():
+    app = IdempotentApp()
+    closed = []
+    returning = failing_once("dependency.close", RuntimeError)
+    closers = [closed.append, returning("dependency.close", None), closed.append]
+    dependencies = [app.dependency(object, close=close) for close in closers]
+    harness = Harness(app, real_effects=True)
+    first, _, last = await harness.call(lambda: [dependency.value for dependency in dependencies])
+
+    with pytest.raises(RuntimeError, match="registry"):
+        await harness.close()
+
+    assert closed == [last, first]
 
 
 def functions_in(name, hint, aliases=()):
