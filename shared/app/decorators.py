@@ -118,7 +118,7 @@ class ConsumerApi(ABC):
     def setting(
         self, name: str, *, check: Callable[[str], object] | None = None, expected: str = "a valid value"
     ) -> Setting:
-        """Declare a required app setting. Any function reads its `value`, and the health check validates it.
+        """Declare a required app setting. Functions read it through `.value`, and the health check validates it.
 
         `check` returns whether a value is valid. `expected` describes a valid value in the error message.
         """
@@ -130,7 +130,8 @@ class ConsumerApi(ABC):
         """Declare an object that the app's functions share, such as an HTTP client. They read it through `.value`.
 
         `factory` is called on first use, on the event loop or in the thread of a `def` function. It must not be async.
-        `close`, which may be async, is called with the object when the runtime closes.
+        `close`, which may be async, is called with the object when the library closes its own connections, for example
+        in `Harness.close`.
         """
         dependency = Dependency(factory, close)
         self.declarations.dependencies.append(dependency)  # Unlike other declarations, this may follow registration.
@@ -179,7 +180,7 @@ class ConsumerApi(ABC):
     def on_timer(self, schedule: str, **options: Unpack[TimerOptions]) -> Decorator:
         """Run a handler on a schedule. Each scheduled time, passed as an `Occurrence`, is processed once.
 
-        The option `name` identifies the runs, even if the schedule changes.
+        Runs are deduplicated by `name` and scheduled time, so keep the same `name` if you change the schedule.
 
         * `schedule`: an NCRONTAB expression such as `0 0 * * * *`, or `%Setting%` to read it from an app setting.
         """
@@ -213,8 +214,8 @@ class ConsumerApi(ABC):
           argument as `identity`. A message with a known id but different content is parked.
         * `in_doubt`: what happens after a crash. With `"repeat"`, the next copy runs the function again. With `"stop"`,
           copies are parked until an operator has found out whether the work was done. `"stop_on_error"`, which suits a
-          payment, is like `"stop"`, but also treats a 5xx response or an exception as a crash. To allow a retry when no
-          work was done, raise `NotPerformed`.
+          payment, is like `"stop"`, but also applies if the function raises an exception or returns a 5xx response. To
+          allow a retry when no work was done, raise `NotPerformed`.
         * `outputs`: whether a copy writes to the output bindings. With `"repeat"`, it writes the first run's values
           again, which can overwrite newer data in a document, blob or row. With `"skip"`, it writes nothing, so the
           output is lost if the first run's write failed.

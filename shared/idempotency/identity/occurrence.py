@@ -18,7 +18,8 @@ class Occurrence:
     due: datetime
     """The scheduled time, in UTC and whole seconds."""
     step: str = ""
-    """The name of one step, if the work is split into several commits."""
+    """If your `due=` function splits one scheduled time into several commits, the name of this part, such as
+    `"north"`."""
 
     def __post_init__(self) -> None:
         if not self.schedule:

@@ -39,7 +39,7 @@ class Run:
         return [message for job in jobs for message in job.published if name in (None, message.destination)]
 
     def calls(self, effect: str | None = None) -> list[EffectCall]:
-        """Return the external calls that took effect, in order. Refused, lost and deduplicated calls are left out."""
+        """Return the external calls in order, except those that the provider refused, never got or deduplicated."""
         if effect is not None:
             known("effect", effect, self._sandbox.effect_names)
         deliveries = [each for job in self._jobs for each in job.deliveries]
@@ -47,7 +47,7 @@ class Run:
         return [each for each in performed if effect in (None, each.name)]
 
     def mock_calls(self, dependency: object) -> list[Any]:
-        """Return the calls of this schedule on the `unittest.mock` object that replaces a dependency."""
+        """If you replaced `dependency` with a `unittest.mock` object, return the calls that it got in this run."""
         if dependency not in self._mock_calls:
             raise LookupError("This dependency is not mocked. Pass dependencies={dependency: AsyncMock()} to verify.")
         return self._mock_calls[dependency]

@@ -64,14 +64,15 @@ async def verify(
     * An effect's call is made twice, is made for a message that never commits, or is not undone when the handler no
       longer needs it.
     * An effect was called with a value, such as a price, that changed before the handler committed. `verify` sees only
-      the values in `request=`, or else those bound with `functools.partial`.
+      the values that you pass to `work.effect` in `request=` or, without `request=`, in a `functools.partial`.
     * A published message is invalid for one of the app's own consumers, or reuses the id of a different message.
     * A task or helper that was not awaited uses the unit of work.
     * A handler raises an unexpected exception, or a message is invalid or never completes.
     * The function that you pass as `invariant` fails.
 
-    `verify` also reports likely mistakes, such as a task that outlives its handler, or the same ticket number in the
-    results of two requests. They fail the test only if the app has `strict=True`.
+    `verify` also reports likely mistakes, such as a task that outlives its handler, or two requests that return the
+    same value where each should get its own, like a ticket number. They fail the test only if the app has
+    `strict=True`.
 
     * `app`: the app or blueprint to run.
     * `messages`: 1 to 26 inputs. A tuple stands for `Message(source, body)`.
