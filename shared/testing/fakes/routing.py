@@ -170,7 +170,10 @@ def _envelopes(targets: Sequence[Target], message: Message, now: datetime, numbe
 
 
 def _parameters(route: str, path: str) -> dict[str, str] | None:
-    """Return the values of the route's parameters, or None if the path does not match it or the route is invalid."""
+    """Return the values of the route's parameters, or None if the path does not match it or the route is invalid.
+
+    `%2F` reaches the handler as a slash here, but gets a 404 in Azure and under `dev`.
+    """
     try:
         return parse_template(route).match(f"/{path}", unquote)
     except InvalidRoute:
