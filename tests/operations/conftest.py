@@ -82,10 +82,16 @@ class Hotel:
 
 @pytest_asyncio.fixture(scope="package", loop_scope="session")
 async def azurite(tmp_path_factory):
+    """Store the data on disk, where queue messages share a few files.
+
+    In memory, Azurite frees each deleted message separately, once a minute. After a test with a thousand messages,
+    it then responds to nothing for over ten seconds, and another test's request times out.
+    """
+    folder = tmp_path_factory.mktemp("azurite")
     async with AsyncExitStack() as exits:
         session = await exits.enter_async_context(aiohttp.ClientSession())
-        launcher = Launcher(exits, session, tmp_path_factory.mktemp("azurite"))
-        yield (await start_azurite(launcher, (0, 0, 0), check_api_version=True)).connection_string
+        launcher = Launcher(exits, session, folder)
+        yield (await start_azurite(launcher, (0, 0, 0), data=folder, check_api_version=True)).connection_string
 
 
 @pytest_asyncio.fixture
