@@ -90,6 +90,7 @@ class Exchange:
         on_items = self.resource == "docs"
         in_container = self.segments[2:3] == ["colls"] and len(self.segments) > 3
         components, operations = None, 1
+        body = None
         with contextlib.suppress(CosmosError):
             components = self.partition_key_components()
             body = self.json() if self.verb == "Batch" else None
@@ -100,6 +101,7 @@ class Exchange:
             container=self.segments[3] if in_container else None,
             partition_key=components,
             operations=operations,
+            fields=_written_fields(body),
         )
 
     def stamp(self, container: Container, *positions: Position) -> None:
@@ -142,3 +144,9 @@ class Exchange:
 
 def _is_component(value: Any) -> bool:
     return value is None or value == UNDEFINED_COMPONENT or isinstance(value, bool | int | float | str)
+
+
+def _written_fields(batch: object) -> frozenset[str]:
+    operations = batch if isinstance(batch, list) else []
+    documents = [operation.get("resourceBody") for operation in operations if isinstance(operation, dict)]
+    return frozenset(name for document in documents if isinstance(document, dict) for name in document)

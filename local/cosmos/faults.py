@@ -25,6 +25,7 @@ class RequestSummary:
     container: str | None  # its name
     partition_key: list[Any] | None  # components
     operations: int  # in a batch; 1 otherwise
+    fields: frozenset[str] = frozenset()  # the top-level names in the documents that a batch writes
 
 
 @dataclass(frozen=True, slots=True)

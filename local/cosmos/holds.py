@@ -26,6 +26,7 @@ class Held:
             "operation": self.request.operation,
             "container": self.request.container,
             "partition_key": self.request.partition_key,
+            "fields": sorted(self.request.fields),
             "when": self.when,
         }
 

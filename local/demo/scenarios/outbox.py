@@ -8,7 +8,7 @@ from functools import partial
 from ..context import Context
 from ..database import Document, Effect, count_kinds
 from ..evidence import Evidence
-from ..kills import until_commit_held
+from ..kills import until_commit_held, until_held
 from ..parameters import Parameters
 from ..progress import counted
 from ..report import Report, Row, Summary, lost_and_doubled
@@ -64,7 +64,10 @@ class Outbox(Scenario):
         await fault(delay_ms=1)
         await fault(hold=True, drop=True, times=None)
         await context.bus.send(order.message())
-        await until_commit_held(cosmos, "orders", order.id)
+
+        # The subscribers commit in the same partition, and can be first. If the worker were killed then, the relay's
+        # write could reach the database after the fault has been cleared.
+        await until_held(cosmos, 1, lambda held: order.id in held["partition_key"] and "sentAt" in held["fields"])
 
     async def _commit_during_outage(self, context: Context) -> None:
         cosmos = context.stack.cosmos

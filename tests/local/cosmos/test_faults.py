@@ -98,6 +98,7 @@ async def test_held_before_the_commit(cosmos: Cosmos, orders: ContainerProxy) ->
     batch = asyncio.create_task(outcome(orders.execute_item_batch(MARKER, ORDER)))
     (held,) = await cosmos.holds.until(1)
     assert (held.request.operation, held.request.partition_key, held.when) == ("Batch", [ORDER], When.BEFORE)
+    assert held.as_json()["fields"] == ["id", "orderId"]
     assert await ids(orders) == []
     assert cosmos.holds.release() == 1
     assert await batch == OK

@@ -7,7 +7,9 @@ from unittest.mock import AsyncMock
 import pytest
 
 from local.demo.kills import Kills, Phase
+from local.demo.parameters import Parameters
 from local.demo.progress import Progress
+from local.demo.scenarios import plan_scenarios
 from local.demo.waiting import Stalled, together
 
 
@@ -37,3 +39,15 @@ async def test_a_hold_that_catches_nothing_fails_the_run_and_cancels_waiting_sce
         await together(kills.run(), scenario)
     assert scenario.cancelled()
     stack.host.kill_worker.assert_not_awaited()
+
+
+async def test_the_relay_is_not_killed_while_only_a_subscribers_commit_is_held() -> None:
+    [outbox] = [scenario for scenario in plan_scenarios(Parameters()) if scenario.ledger_key == "outbox"]
+    subscriber = {"container": "orders", "partition_key": [outbox.order_in_kill.id], "fields": ["id", "marker"]}
+    relay = subscriber | {"fields": ["id", "sentAt"]}
+    context = AsyncMock()
+    context.stack.cosmos.holds.side_effect = [[subscriber], [subscriber, relay]]
+
+    await outbox._hold_mark(context)
+
+    assert context.stack.cosmos.holds.await_count == 2
