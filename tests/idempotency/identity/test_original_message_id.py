@@ -97,10 +97,11 @@ async def test_an_outage_in_the_apps_function_does_not_hide_the_marker_of_such_a
     assert errors == []
 
 
-async def test_a_message_does_not_wait_for_a_body_that_only_an_earlier_release_would_have_read():
+@pytest.mark.parametrize("error", [TransientFailure, KeyError, SystemExit])
+async def test_a_message_does_not_wait_for_a_body_that_only_an_earlier_release_would_have_read(error):
     def partition(delivery):
         if delivery.body == b"envelope":
-            raise TransientFailure("The registry has no such schema.")
+            raise error("The registry has no such schema.")
         return "p"
 
     receiver = Receiver(partition=partition)
