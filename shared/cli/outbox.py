@@ -37,7 +37,12 @@ async def _show(operator: Operator, name: str, body: bool, properties: bool, sav
     item, content = await outbox.read(operator.services, name)
     data, values = content.pop("body", b""), content.pop("properties", {})
     save(save_body, data)
-    result = {"name": name, "state": item.state, "description": item.description, "partition": item.partition}
+    result: dict[str, object] = {
+        "name": name,
+        "state": item.state,
+        "description": item.description,
+        "partition": item.partition,
+    }
     result |= content | ({"property_names": sorted(values)} if values else {})
     shown = [(f"property {each}", str(value)) for each, value in values.items() if properties]
     operator.out.table(("", ""), labelled(result) + shown)

@@ -41,7 +41,8 @@ def _merged_edits(differences: Iterable[Difference]) -> dict[str, Any]:
             entry = merged
             for key in parents:
                 entry = entry.setdefault(key, {})
-            entry[setting] = max(value, entry.get(TTL, value), key=seconds) if setting == TTL else value
+            is_merged = setting == TTL and TTL in entry
+            entry[setting] = max(value, entry[TTL], key=seconds) if is_merged else value
     return merged
 
 

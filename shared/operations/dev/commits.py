@@ -76,7 +76,8 @@ class Recording:
 
 def _published(recorded: dict[str, Any]) -> Published:
     due = datetime.fromisoformat(recorded["due"]) if recorded.get("due") else None
-    return Published(**recorded | {"body": _text_or_bytes(recorded["body"]), "due": due})
+    decoded: dict[str, Any] = {"body": _text_or_bytes(recorded["body"]), "due": due}
+    return Published(**recorded | decoded)
 
 
 def _text_or_bytes(hexadecimal: str) -> str | bytes:
