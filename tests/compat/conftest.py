@@ -9,7 +9,7 @@ import pytest_asyncio
 from shared import wiring
 from tests.compat import services
 from tests.compat.program import Program
-from tests.compat.recorded import ROOT, folder_of
+from tests.compat.recorded import RELEASES, ROOT, folder_of
 
 TOPOLOGY = (ROOT / "topology.json").read_text()
 
@@ -44,13 +44,4 @@ def upgraded_from(release):
     return fixture
 
 
-first = upgraded_from("ac9d40a")
-second = upgraded_from("69464a0")
-third = upgraded_from("cd1b625")
-fourth = upgraded_from("59d0c65")
-fifth = upgraded_from("19597088")
-sixth = upgraded_from("0cb2e3e3")
-seventh = upgraded_from("962061fe")
-eighth = upgraded_from("2a3c7a21")
-ninth = upgraded_from("fd0fcb57")
-tenth = upgraded_from("5b8ac02e")
+globals().update({f"release_{release}": upgraded_from(release) for release in RELEASES})
