@@ -14,6 +14,7 @@ import azure.functions as func
 from azure.functions.servicebus import ServiceBusMessage
 
 from shared.app import Adapters, Runtime
+from shared.idempotency import DeliveryEnded, Rejected
 from shared.stores.memory import MemoryStore
 from shared.testing.fakes.threads import OneThreadAtATime
 from shared.testing.verifier.choices import seeded
@@ -44,13 +45,15 @@ class VirtualHost:
         self.store = store or MemoryStore("order", clock=LoopClock())
         self.set_aside = {}
         """The parked and dead-lettered messages, by number."""
+        self.rejections = []
+        """The reported rejections, also of events that were applied later. With `telemetry`, it stays empty."""
         self._app = app
         self._environment = environment or {}
         self._adapters = Adapters(
             store=lambda _: self.store,
             parking=self,
             telemetry=telemetry,
-            hook=None if telemetry else lambda _: None,
+            hook=None if telemetry else self._note_rejection,
             clock=LoopClock(),
             random=seeded("host").random,
             customize=_in_virtual_host,
@@ -59,7 +62,12 @@ class VirtualHost:
 
     def restart(self):
         """Give later invocations to a new worker."""
-        [self._declared] = Runtime(self._app, self._environment, self._adapters).consumers.values()
+        self.runtime = Runtime(self._app, self._environment, self._adapters)
+        [self._declared] = self.runtime.consumers.values()
+
+    def _note_rejection(self, event):
+        if isinstance(event, DeliveryEnded) and isinstance(event.outcome, Rejected):
+            self.rejections.append(event.outcome)
 
     async def park(self, event):
         n = int(event.delivery.message_id)

@@ -1,16 +1,18 @@
-"""While an event cannot be identified, its whole batch waits. That wait must not harm the healthy events."""
+"""While an event cannot be identified, the rest of its batch waits. That wait must not harm the healthy events."""
 
 import asyncio
+import cProfile
+import pstats
 from dataclasses import replace
 from datetime import timedelta
 from math import inf
 
 import pytest
 
-from shared.idempotency import Delivery, Holding, TransientFailure
+from shared.idempotency import Delivery, Holding, TransientFailure, Versions
 from shared.idempotency.retries import history
 from shared.stores.memory import MemoryStore
-from tests.support.effect_bench import LoopClock, virtual_time
+from tests.support.effect_bench import LoopClock, run_virtually, virtual_time
 from tests.support.failing_app import ORDER, failing_app, history_of
 from tests.support.faulty_store import FaultyStore
 from tests.support.virtual_host import VirtualHost, now
@@ -18,7 +20,7 @@ from tests.support.virtual_host import VirtualHost, now
 from .broker import consumer_of
 
 
-def hub(*, functions=(), parse=None, handler=None, **options):
+def hub(*, functions=(), parse=None, handler=None, store=None, **options):
     """`parse` and `handler` take an event's number, and return the exception that this function raises, if any."""
 
     def trip(function, n):
@@ -26,11 +28,135 @@ def hub(*, functions=(), parse=None, handler=None, **options):
         if error_of and (error := error_of(n)):
             raise error("It is down.")
 
-    return VirtualHost(failing_app("on_event_hub", ["parse", *functions], trip, **options))
+    return VirtualHost(failing_app("on_event_hub", ["parse", *functions], trip, **options), store=store)
 
 
 def events(numbers, orders=1):
     return [{"order": f"o{1 + n % orders}", "n": n} for n in numbers]
+
+
+class Database(MemoryStore):
+    """Notes which events have committed."""
+
+    def __init__(self, down_until):
+        super().__init__("order", clock=LoopClock())
+        self.committed = set()
+        self._down_until = down_until
+
+    async def commit(self, partition, operations):
+        if now() < self._down_until:
+            raise TransientFailure("The database is down.")
+        etags = await super().commit(partition, operations)
+        self.committed |= {operation.id for operation in operations}
+        return etags
+
+
+def hub_with_look_ups(error, needs, *, handler=None, down_until=0):
+    """Return a hub in which event `n` cannot be parsed before event `needs(n)`, if any, has committed."""
+    store = Database(down_until)
+
+    def parse(n):
+        return needs(n) is not None and f"step-{needs(n)}" not in store.committed and error
+
+    return hub(parse=parse, handler=handler, store=store)
+
+
+def previous(n):
+    return n - 1 if n else None
+
+
+@pytest.mark.parametrize("error", [TransientFailure, KeyError])
+@pytest.mark.parametrize("orders", [1, 33])
+@virtual_time
+async def test_events_that_need_earlier_ones_of_their_batch_are_applied_without_a_pause(error, orders):
+    host = hub_with_look_ups(error, previous)
+    assert await host.read_batch(events(range(99), orders)) == 0
+    assert host.set_aside == {}
+    assert await history_of(host.store) == list(range(0, 99, orders))
+
+
+@pytest.mark.parametrize("error", [TransientFailure, KeyError])
+@virtual_time
+async def test_an_event_is_not_blamed_if_a_database_outage_holds_back_the_one_that_it_needs(error):
+    host = hub_with_look_ups(error, previous, down_until=7200)
+    await host.read_batch(events(range(3)))
+
+    assert host.rejections == []
+    assert await history_of(host.store) == [0, 1, 2]
+
+
+@virtual_time
+async def test_an_event_does_not_overtake_a_failure_from_before_its_look_up():
+    host = hub_with_look_ups(KeyError, {2: 1}.get, handler=lambda n: n == 0 and now() < 5 and TransientFailure)
+    await host.read_batch(events(range(3), orders=2))
+    assert await history_of(host.store) == [0, 2]
+
+
+@virtual_time
+async def test_events_with_look_ups_follow_an_unreadable_one_within_its_invocation():
+    store = Database(down_until=0)
+
+    def parse(n):
+        is_unreadable = now() < 1 if n == 0 else f"step-{n - 1}" not in store.committed
+        return is_unreadable and TransientFailure
+
+    host = hub(parse=parse, store=store)
+    assert await host.read_batch(events(range(4))) < 15
+    assert await history_of(store) == [0, 1, 2, 3]
+
+
+@pytest.mark.parametrize("is_retried", [False, True])
+def test_the_work_for_events_with_look_ups_grows_linearly(is_retried):
+    async def function_calls(size):
+        missed = set()
+
+        def parse(n):
+            if is_retried and now() == 0:
+                return KeyError
+            if n % 2 and n not in missed:
+                missed.add(n)
+                return KeyError
+            return None
+
+        host = hub(parse=parse)
+        with cProfile.Profile() as profile:
+            await host.read_batch([{"order": f"o{n // 2}", "n": n} for n in range(size)])
+        assert host.set_aside == {}
+        return pstats.Stats(profile).total_calls
+
+    run_virtually(function_calls(2))  # The first batch also imports modules and fills caches.
+    assert run_virtually(function_calls(1000)) < 4.4 * run_virtually(function_calls(250))
+
+
+@virtual_time
+async def test_a_strict_version_is_not_parked_while_its_predecessor_waits_for_an_unreadable_event():
+    host = hub(
+        parse=lambda n: n == 3 and TransientFailure,
+        versions=Versions("n", entity="order", strict=True),
+        holding=Holding(longest=timedelta(minutes=10)),
+    )
+    await host.read_batch([{"order": "o1", "n": 2}, {"order": "o2", "n": 3}, {"order": "o1", "n": 1}])
+
+    assert list(host.set_aside) == [3]
+    assert await history_of(host.store) == [1, 2]
+
+
+@pytest.mark.parametrize(
+    ("unreadable", "error", "seconds", "failing"),
+    [
+        pytest.param(2, TransientFailure, 300, {0}, id="one outage also fails an earlier handler"),
+        pytest.param(1, KeyError, 0.5, {2}, id="a later handler meets an outage"),
+        pytest.param(0, KeyError, 0.5, {0, 1, 2}, id="the event's own handler meets an outage"),
+    ],
+)
+@virtual_time
+async def test_an_unreadable_event_is_no_evidence_against_a_handler(unreadable, error, seconds, failing):
+    host = hub(
+        parse=lambda n: n == unreadable and now() < seconds and error,
+        handler=lambda n: n in failing and now() < 300 and ConnectionError,
+    )
+    await host.read_batch(events(range(3), orders=3))
+    assert host.rejections == []
 
 
 @virtual_time

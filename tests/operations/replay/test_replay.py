@@ -92,7 +92,7 @@ async def test_an_event_that_only_waited_is_not_listed_as_failed(shop: Shop) -> 
 
     with pytest.raises(Stopped):
         await replay.run(list(files_at(shop.folder)), lambda *_: None)
-    assert [failure.reason for failure in replay.failures.listed] == ["Unfinished", "Failed", "Unfinished"]
+    assert [failure.reason for failure in replay.failures.listed] == ["Failed", "Unfinished"]
 
 
 async def test_a_dry_run_writes_nothing(shop: Shop) -> None:

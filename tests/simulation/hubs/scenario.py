@@ -27,6 +27,16 @@ class Fault:
 
 
 @dataclass(frozen=True)
+class LookUp:
+    """A function that fails for an event until an earlier event has committed."""
+
+    function: str
+    event: int
+    needs: int
+    error: type
+
+
+@dataclass(frozen=True)
 class Scenario:
     orders: list[str]
     """The logical partition of each event. The last event arrives in a second batch."""
@@ -36,6 +46,7 @@ class Scenario:
     loses_responses: bool
     """Whether the first commit during the outage is stored, although it fails."""
     restart_at: float | None
+    look_ups: tuple[LookUp, ...] = ()
 
 
 def draw(choices):
@@ -44,6 +55,12 @@ def draw(choices):
 
     def period(durations):
         return Period(one_of([0, 0, 0, 0.5, 5, 45]), one_of(durations))
+
+    def look_ups():
+        function = one_of(["partition", "parse"])
+        error = one_of([TransientFailure, KeyError])
+        events = [event for event in range(1, len(orders)) if choices.pick(2)]
+        return tuple(LookUp(function, event, choices.pick(event), error) for event in events)
 
     orders = [one_of(["o1", "o2", "o3"]) for _ in range(3 + choices.pick(7))]
     faults = [
@@ -62,4 +79,5 @@ def draw(choices):
         outage=period([2, 30, 200]) if choices.pick(3) == 2 else None,
         loses_responses=bool(choices.pick(2)),
         restart_at=one_of([None, None, 10, 70, 400]),
+        look_ups=look_ups() if choices.pick(2) else (),
     )

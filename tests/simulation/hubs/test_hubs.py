@@ -21,7 +21,8 @@ def test_an_event_is_applied_in_order_or_its_rejection_is_logged_and_counted():
         covered, failure = SEARCH.summarize(seed)
         assert failure is None, SEARCH.explain(seed)
         reached |= covered
-    assert reached == {*FUNCTIONS, "handler", "different faults", "parked", "applied after its rejection"}
+    endings = {"parked", "applied after its rejection"}
+    assert reached == {*FUNCTIONS, "handler", "different faults", "needs an earlier event", *endings}
 
 
 def test_an_event_is_rejected_if_a_commit_that_overtakes_it_gets_no_response():
@@ -38,14 +39,25 @@ def test_an_event_is_rejected_if_a_commit_that_overtakes_it_gets_no_response():
     assert "applied after its rejection" in world.reached
 
 
+async def run_only_if_all_are_identified(invocation, messages, failures, run=pipeline.Invocation._run):
+    if not invocation._first_unidentified():
+        await run(invocation, messages, failures)
+
+
 @pytest.mark.parametrize(
     ("owner", "name", "bug"),
     [
         (pipeline.Invocation, "_first_unidentified", lambda _: None),
+        (pipeline.Invocation, "_run", run_only_if_all_are_identified),
         (pipeline, "as_own_failure", exit_as_error),
         (logs, "tell", lambda _: None),
     ],
-    ids=["a batch does not wait", "a transient failure counts as the database's", "a rejection is not logged"],
+    ids=[
+        "a batch does not wait",
+        "earlier events wait for an unidentified one",
+        "a transient failure counts as the database's",
+        "a rejection is not logged",
+    ],
 )
 def test_a_planted_bug_is_found(monkeypatch, owner, name, bug):
     monkeypatch.setattr(owner, name, bug)
