@@ -1,6 +1,6 @@
 """Errors in an app's declarations and settings."""
 
-from ..idempotency import TransientFailure
+from ..idempotency.errors import Misconfigured
 
 
 class DeclarationError(ValueError):
@@ -14,7 +14,7 @@ class SettingsError(Exception):
     """App settings are missing or invalid."""
 
 
-class UnusableSetting(TransientFailure, LookupError):
+class UnusableSetting(Misconfigured, LookupError):
     """A setting that is read outside a handler is missing or invalid.
 
     Earlier releases raised `LookupError` for every setting there, and programs may catch that.

@@ -6,9 +6,10 @@ Four messages are sent for one order, and the function fails for the second.
 import asyncio
 import inspect
 from collections.abc import Callable
-from contextlib import nullcontext
+from contextlib import aclosing, nullcontext
 from dataclasses import dataclass, field, is_dataclass
 from datetime import timedelta
+from functools import partial
 from math import inf
 from typing import TypeAliasType, get_args, get_origin, get_type_hints, is_typeddict
 
@@ -17,11 +18,12 @@ import pytest
 from pydantic import BaseModel
 
 from shared.app import Adapters, IdempotentApp, Runtime
+from shared.app.wiring.running_app import share
 from shared.idempotency import Holding, Reason, TransientFailure
 from shared.stores.memory import MemoryStore
 from shared.testing import Harness
 from shared.transports import http_resource
-from tests.support.effect_bench import run_virtually
+from tests.support.effect_bench import run_virtually, virtual_time
 from tests.support.failing_app import ENVIRONMENT, NUMBERS, ORDER, due_time, failing_app, history_of
 from tests.support.virtual_host import VirtualHost
 
@@ -196,6 +198,30 @@ def test_a_def_handler_changes_no_ending(kind, failure):
         assert run_virtually(run(*case, in_thread=True)) == expected(*case), function
 
 
+@pytest.mark.parametrize("function", ["parse", "validator", "partition", "identity"])
+@pytest.mark.parametrize("name", ["queue", "session", "hub"])
+@virtual_time
+async def test_the_time_without_a_setting_does_not_count_towards_longest(name, function):
+    def read_setting(called, _n):
+        if called == function:
+            assert key.value
+
+    kind = KINDS[name]
+    holding = Holding(longest=timedelta(seconds=LONGEST))
+    app = failing_app(kind.decorator, [function], read_setting, holding=holding, **kind.options)
+    key = app.setting("DecryptionKey")
+    environment = dict(ENVIRONMENT)
+    asyncio.get_running_loop().call_at(2.5 * LONGEST, environment.update, {"DecryptionKey": "key"})
+    host = VirtualHost(app, environment=environment)
+
+    async with aclosing(host.runtime):
+        share(host.runtime)
+        await send_all(host, name)
+
+    assert host.set_aside == {}
+    assert await history_of(host.store) == NUMBERS
+
+
 def failing_once(function, error):
     """Return a builder of functions with a fixed result. The one with the given name raises at its first call."""
     errors = [error("The registry is down.")]
@@ -213,15 +239,22 @@ def failing_once(function, error):
 
 @pytest.mark.parametrize(("error", "parked"), [(RuntimeError, 1), (TransientFailure, 0)])
 @pytest.mark.parametrize("function", OF_ONCE)
-async def test_once_parks_the_message_or_leaves_the_retry_to_its_trigger(function, error, parked):
+@pytest.mark.parametrize("in_thread", [False, True])
+async def test_once_parks_the_message_or_leaves_the_retry_to_its_trigger(in_thread, function, error, parked):
     app = IdempotentApp()
     returning = failing_once(function, error)
     runs = []
 
-    @app.queue_trigger("message", "steps", "AzureWebJobsStorage")
-    @app.once("step", identity=returning("once.identity", "s1"), fingerprint=returning("once.fingerprint", "content"))
-    async def step(message):
+    def def_handler(message):
         runs.append(message)
+
+    async def async_handler(message):
+        runs.append(message)
+
+    once = app.once("step", identity=returning("once.identity", "s1"), fingerprint=returning("once.fingerprint", "c"))
+    trigger = app.queue_trigger("message", "steps", "AzureWebJobsStorage")
+    decorated = trigger(once(def_handler if in_thread else async_handler))
+    step = partial(asyncio.to_thread, decorated) if in_thread else decorated
 
     message = func.QueueMessage(id="1", body=b"{}")
     with Harness(app) as harness:
@@ -257,17 +290,33 @@ async def test_a_resource_leaves_the_retry_to_its_client(function, error, status
     assert [(await http_resource.put(resource, request)).status_code for _ in range(2)] == [status, 201]
 
 
-async def test_a_dependency_that_fails_to_close_leaves_no_other_open():
+@pytest.mark.parametrize("error", [RuntimeError, TransientFailure])
+@pytest.mark.parametrize("is_async", [False, True])
+@pytest.mark.parametrize("owner", ["harness", "runtime"])
+@pytest.mark.parametrize("function", AT_SHUTDOWN)
+async def test_a_dependency_that_fails_to_close_leaves_no_other_open(function, owner, is_async, error):
     app = IdempotentApp()
     closed = []
-    returning = failing_once("dependency.close", RuntimeError)
-    closers = [closed.append, returning("dependency.close", None), closed.append]
-    dependencies = [app.dependency(object, close=close) for close in closers]
-    harness = Harness(app, real_effects=True)
-    first, _, last = await harness.call(lambda: [dependency.value for dependency in dependencies])
+    fail = failing_once(function, error)(function, None)
 
-    with pytest.raises(RuntimeError, match="registry"):
-        await harness.close()
+    async def fail_when_awaited(value):
+        fail(value)
+
+    def create_all():
+        return [dependency.value for dependency in dependencies]
+
+    closers = [closed.append, fail_when_awaited if is_async else fail, closed.append]
+    dependencies = [app.dependency(object, close=close) for close in closers]
+    if owner == "harness":
+        running = Harness(app, real_effects=True)
+        first, _, last = await running.call(create_all)
+    else:
+        running = Runtime(app, {})
+        share(running)
+        first, _, last = create_all()
+
+    with pytest.raises(error, match="registry"):
+        await running.close()
 
     assert closed == [last, first]
 
