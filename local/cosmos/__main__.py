@@ -37,7 +37,9 @@ def main() -> int:
 async def _serve(options: argparse.Namespace) -> None:
     stop = platforms.stop_request()
     topology = None if options.topology == NO_TOPOLOGY else options.topology
-    async with Cosmos.serving(port=options.port, db=options.db, topology=topology, seed=options.seed) as running:
+    # An app's own queries get the short continuation tokens of a small container. Only tests get long ones.
+    serving = Cosmos.serving(port=options.port, db=options.db, topology=topology, seed=options.seed, token_kb=0)
+    async with serving as running:
         print(f"cosmos ready {running.endpoint.rstrip('/')}", flush=True)
         await stop.wait()
 

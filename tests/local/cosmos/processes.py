@@ -7,6 +7,11 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
 
+from azure.core.pipeline.transport import AioHttpTransport
+from azure.cosmos.aio import CosmosClient
+
+from local.cosmos import EMULATOR_KEY
+
 ROOT = Path(__file__).parents[3]
 START_SECONDS = 30  # starting Python takes long on a machine that others use too
 
@@ -28,3 +33,7 @@ async def started(*arguments: str) -> AsyncIterator[tuple[Process, str]]:
         if process.returncode is None:
             process.kill()
         await process.communicate()  # to the end of its output, so that nothing of it outlives the event loop
+
+
+def client_of(endpoint: str) -> CosmosClient:
+    return CosmosClient(endpoint, EMULATOR_KEY, transport=AioHttpTransport(use_env_settings=False))

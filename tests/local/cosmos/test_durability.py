@@ -6,14 +6,11 @@ from collections import defaultdict
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from azure.core.pipeline.transport import AioHttpTransport
-from azure.cosmos.aio import ContainerProxy, CosmosClient
-
-from local.cosmos import EMULATOR_KEY
+from azure.cosmos.aio import ContainerProxy
 
 from .conftest import TOPOLOGY
 from .outcomes import create
-from .processes import started
+from .processes import client_of, started
 
 WORKERS = 16
 PARTITIONS = 5
@@ -65,10 +62,6 @@ async def test_sigkill_under_load_leaves_whole_batches(tmp_path: Path) -> None:
     assert partial == {}
     assert load.acknowledged - found.keys() == set()
     assert len(load.acknowledged) >= 2 * BATCHES_BEFORE_KILL
-
-
-def client_of(endpoint: str) -> CosmosClient:
-    return CosmosClient(endpoint, EMULATOR_KEY, transport=AioHttpTransport(use_env_settings=False))
 
 
 async def test_definitions_and_logs_survive_a_restart(tmp_path: Path) -> None:

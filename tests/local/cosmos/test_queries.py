@@ -10,7 +10,9 @@ from azure.cosmos.aio import ContainerProxy, CosmosClient
 
 from local.cosmos import Cosmos
 
+from .conftest import TOPOLOGY
 from .outcomes import OK, ORDER, Refused, document, outcome
+from .processes import client_of, started
 
 COUNT = 60
 SEVERAL_RANGES = 30_000  # RU/s that make the service cut a container into five ranges
@@ -96,6 +98,16 @@ async def test_a_continuation_token_is_long_unless_the_request_limits_it(cosmos,
             return [(list(page), len(pages.continuation_token or "")) for page in pages]
 
     assert await asyncio.to_thread(read_pages) == [(["a"], length), (["b"], 0)]
+
+
+async def test_a_query_without_a_token_limit_reads_its_second_page_in_a_local_run() -> None:
+    async with started("--port", "0", "--topology", str(TOPOLOGY)) as (_, endpoint), client_of(endpoint) as client:
+        orders = client.get_database_client("retail").get_container_client("orders")
+        for n in range(101):
+            await orders.create_item(document(f"{n}"))
+
+        pages = orders.query_items("SELECT VALUE c.id FROM c", partition_key=ORDER).by_page()
+        assert [len([id_ async for id_ in page]) async for page in pages] == [100, 1]
 
 
 async def test_a_filter_on_the_partition_key_reads_one_partition(cosmos: Cosmos, wide: ContainerProxy) -> None:
