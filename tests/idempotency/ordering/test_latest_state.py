@@ -2,7 +2,6 @@
 
 import asyncio
 import json
-import time
 from datetime import UTC, datetime, timedelta
 from itertools import permutations
 from typing import Any
@@ -28,6 +27,7 @@ from tests.simulation.database import without_waiting
 from tests.support.clock import ManualClock
 from tests.support.counter import kinds
 from tests.support.faulty_store import FaultyStore
+from tests.support.time_zones import INDIA, in_time_zone
 
 
 def price(version: int, *, sku: str = "a", raw: bytes | None = None) -> Delivery:
@@ -135,13 +135,10 @@ def test_a_time_is_a_version() -> None:
     assert State({}, later).order == State({}, noon).order + 1 < 2**53
 
 
-def test_a_time_without_an_offset_is_utc_on_every_machine(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_time_without_an_offset_is_utc_on_every_machine() -> None:
     noon = datetime(2026, 1, 31, 12, tzinfo=UTC)
-    with monkeypatch.context() as patch:
-        patch.setenv("TZ", "JST-9")
-        time.tzset()
+    with in_time_zone(INDIA):
         order = State({}, noon.replace(tzinfo=None)).order
-    time.tzset()
     assert order == State({}, noon).order == 1_769_860_800_000_000
 
 

@@ -6,6 +6,7 @@ import json
 import os
 import re
 import socket
+import time
 from collections import Counter
 from datetime import UTC, datetime
 from unittest.mock import patch
@@ -28,14 +29,11 @@ from shared.operations.environment.target import Target
 from tests.support.hotel import app
 from tests.support.isolation import isolated
 from tests.support.terminal import WHY, run
+from tests.support.time_zones import CALIFORNIA, INDIA, in_time_zone
 
 SCOPE = "https://storage.azure.com/.default"
 EXPIRY = datetime(2099, 1, 1, tzinfo=UTC).timestamp()
 TOKEN = "header." + base64.urlsafe_b64encode(b'{"upn": "ann@example.org"} ').decode() + ".signature"
-ANSWERS = {
-    "az": {"accessToken": TOKEN, "expires_on": int(EXPIRY)},
-    "azd": {"token": TOKEN, "expiresOn": "2099-01-01T00:00:00Z"},
-}
 TENANT_OPTIONS = {"az": "--tenant", "azd": "--tenant-id"}
 SIGN_IN = (
     "Cannot sign in to Azure (AADSTS700082). Run `azd auth login --tenant-id customer` or `az login --tenant customer`."
@@ -48,8 +46,12 @@ class Tools:
         self._log = folder / "starts"
         self._log.touch()
 
-    def signed_in(self, name):
-        self._write(name, f"echo '{json.dumps(ANSWERS[name])}'")
+    def signed_in(self, name, expiry=EXPIRY):
+        answers = {
+            "az": {"accessToken": TOKEN, "expires_on": int(expiry)},
+            "azd": {"token": TOKEN, "expiresOn": f"{datetime.fromtimestamp(expiry, UTC):%Y-%m-%dT%H:%M:%SZ}"},
+        }
+        self._write(name, f"echo '{json.dumps(answers[name])}'")
 
     def expired(self, name):
         self._write(name, "echo 'AADSTS700082: The refresh token has expired.' >&2; exit 1")
@@ -142,6 +144,20 @@ async def test_an_expired_sign_in_is_one_line_with_the_command_to_run(cli, tools
     assert (ran.code, ran.err) == (2, f"Error: {SIGN_IN}\n")
     assert not re.search("role|network|managedidentity|login", ran.out)
     assert len(tools.starts) == len(set(tools.starts))
+
+
+@pytest.mark.parametrize("tool", ["az", "azd"])
+@pytest.mark.parametrize("zone", [INDIA, CALIFORNIA])
+async def test_a_token_for_one_hour_lasts_one_hour_in_every_time_zone(cli, tools, tool, zone):
+    expiry = int(time.time()) + 3600
+    tools.signed_in(tool, expiry)
+
+    with in_time_zone(zone):
+        listed = await cli("dead-letters", "list")
+        token = await OperatorCredential(None).get_token(SCOPE)
+
+    assert listed.code == 0, listed
+    assert token.expires_on == expiry
 
 
 async def test_a_replay_does_not_advise_a_role_for_an_expired_sign_in(cli, tools, monkeypatch):
