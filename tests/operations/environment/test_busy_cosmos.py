@@ -15,12 +15,12 @@ import pytest
 from aiohttp import web
 from azure.servicebus import ServiceBusMessage
 
-from local.cosmos.faults import Fault
+from local.cosmos.faults import Fault, When
 from shared.app import Runtime, Service
 from shared.cli.group import COMMANDS
 from shared.cli.invocation import ExitCode
 from shared.console.pending_operations import OPERATIONS
-from shared.idempotency import Create, Replace, TransientFailure
+from shared.idempotency import Create, Doubtful, Replace, TransientFailure
 from shared.operations.doctor import database as database_checks
 from shared.operations.doctor.checks import Verdict, run_check
 from shared.operations.environment.services import Services
@@ -298,6 +298,24 @@ async def test_a_batch_with_a_throttled_operation_is_repeated(hotel, clock):
     await CALLS["commit"](hotel.rooms)
 
     assert [entry.status for entry in hotel.cosmos.requests.entries(operation="Batch")] == [207, 200]
+
+
+@pytest.mark.parametrize("status", [408, 500])
+async def test_a_commit_that_may_have_been_executed_is_not_repeated(hotel, clock, status):
+    hotel.cosmos.faults.add(Fault(operation="Batch", status=status, when=When.AFTER))
+
+    with pytest.raises(Doubtful):
+        await CALLS["commit"](hotel.rooms)
+
+    assert len(hotel.cosmos.requests.entries(operation="Batch")) == 1
+
+
+async def test_a_throttled_commit_waits_for_the_requested_delay(hotel, clock):
+    hotel.cosmos.faults.add(Fault(operation="Batch", status=429, retry_after_ms=700))
+
+    await CALLS["commit"](hotel.rooms)
+
+    assert clock.slept == [0.7]
 
 
 async def test_doctor_does_not_take_the_wait_for_a_commit_for_clock_skew(hotel):
