@@ -98,9 +98,9 @@ def provisioned(project):
 
 
 def provisioning(tree):
-    """Return the record of the sample's provisioning, and the template that writes a subscription's rules."""
-    template = "infra/modules/subscription.bicep"
-    return {"PROVISIONED": provisioned(tree), template: (tree / template).read_text()}
+    """Return the record of the sample's provisioning, the main template, and the one that writes subscription rules."""
+    templates = ("infra/main.bicep", "infra/modules/subscription.bicep")
+    return {"PROVISIONED": provisioned(tree)} | {name: (tree / name).read_text() for name in templates}
 
 
 def extend_snapshot(released):
