@@ -15,6 +15,7 @@ RELEASES = (
     "2a3c7a21",
     "fd0fcb57",
     "5b8ac02e",
+    "52c8d261",
 )
 HERE = Path(__file__).parent
 ROOT = HERE.parents[1]

@@ -20,12 +20,12 @@ async def print_label(message: dict, work: lib.UnitOfWork) -> None:
     work.publish(labels.message(message["text"]))
 
 
-async def publish(runtime, text):
+async def publish(runtime, text, parcel="waiting"):
     """Commit a message a second after the previous one, and pass it to the relay as the change feed would."""
     relay = runtime.relays["parcels"]
     await relay.clock.sleep(1)
 
-    body = json.dumps({"parcel": "waiting", "text": text}).encode()
+    body = json.dumps({"parcel": parcel, "text": text}).encode()
     delivery = lib.Delivery(source="parcels", message_id=text, body=body)
     assert await runtime.consumers["parcels"].consumer.consume(delivery, patience=0) == lib.Processed(None)
 

@@ -44,6 +44,7 @@ SINCE_0_6 = Path("shared/idempotency/ordering/backlog.py").is_file()
 SINCE_0_7 = Path("shared/app/once/resubmitted.py").is_file()
 SINCE_0_8 = Path("shared/app/invocation_id.py").is_file()
 SINCE_0_9 = Path("shared/relay/fan_out.py").is_file()
+SINCE_0_10 = Path("shared/operations/environment/cosmos_throttling.py").is_file()
 REPLAY = """
 import runpy, sys
 from contextlib import suppress
@@ -113,6 +114,8 @@ async def write(folder):
         await write_once_outputs()
     if SINCE_0_8:
         await write_scheduled_message(program)
+    if SINCE_0_10:
+        await write_ended_wait()  # Its sweep would send the waiting messages, so it comes before them.
     if SINCE_0_9:
         await write_unknown_types()
         await write_waiting_messages()
@@ -388,6 +391,25 @@ async def write_waiting_messages():
         for text in ("1", "2", "3"):
             await publish(runtime, text)
     sender.send.assert_awaited_once()
+
+
+async def write_ended_wait():
+    """Leave the record of a refused message that has since been sent."""
+    from waiting_app import app, publish
+
+    from shared.app import Adapters, Runtime
+    from shared.relay.sender import SendingRefused, SendRefusal
+
+    refusal = SendingRefused(SendRefusal.TOO_LARGE, "The message is too large.")
+    sender = SimpleNamespace(send=AsyncMock(side_effect=refusal), close=AsyncMock())
+    async with aclosing(Runtime(app, os.environ, Adapters(clock=Clock(), sender=lambda _: sender))) as runtime:
+        relay = runtime.relays["parcels"]
+        await publish(runtime, "refused", parcel="ended")
+
+        sender.send.side_effect = list
+        await relay.clock.sleep(600)
+        await relay.sweep()
+        await publish(runtime, "next", parcel="ended")
 
 
 def write_journal(folder):
