@@ -48,10 +48,13 @@ async def send_and_expire_orders(bus: ServiceBus, client: ServiceBusClient) -> N
     bus.advance(3601)
 
 
-async def delivered(client: ServiceBusClient) -> AsyncIterator[Delivery]:
+async def delivered(bus: ServiceBus, client: ServiceBusClient) -> AsyncIterator[Delivery]:
     """Drain the queue, and yield each message as the consumer would receive it."""
+    left = bus.statistics()["queues"]["orders"]["active"]
     async with client.get_queue_receiver("orders", receive_mode=ServiceBusReceiveMode.RECEIVE_AND_DELETE) as receiver:
-        while page := await receiver.receive_messages(BATCH_SIZE, max_wait_time=1):
+        while left:
+            page = await receiver.receive_messages(BATCH_SIZE)
+            left -= len(page)
             for message in page:
                 properties: dict[Any, Any] = message.application_properties or {}
                 yield as_first_sent(
@@ -87,5 +90,5 @@ async def test_bulk_resubmit_that_is_killed_and_rerun_delivers_each_order_once(s
         assert bus.statistics()["queues"]["orders"]["dead_letter"] == 0
 
         consumer = replace(app.consumer("place_order").consumer, store=MemoryStore(partition_property="orderId"))
-        outcomes = await consumer.consume_all([each async for each in delivered(client)])
+        outcomes = await consumer.consume_all([each async for each in delivered(bus, client)])
         assert Counter(map(type, outcomes)) == {Processed: ORDERS}

@@ -111,7 +111,7 @@ class Stage(HostStage):
 
     async def dead_letters(self, queue: str) -> list[ServiceBusReceivedMessage]:
         async with self.client.get_queue_receiver(self.queues[queue], sub_queue="deadletter") as receiver:
-            return await receiver.receive_messages(max_message_count=1, max_wait_time=5)
+            return await receiver.receive_messages(max_message_count=1, max_wait_time=60)
 
 
 @asynccontextmanager

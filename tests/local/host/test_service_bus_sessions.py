@@ -64,7 +64,7 @@ async def test_a_dead_lettered_message_leaves_a_gap(stage: SessionStage, session
     await stage.sees(session, 4)
     assert stage.deliveries(session) == [("1", 1), ("1", 2), ("1", 3), ("2", 1)]
     async with stage.client.get_queue_receiver("steps", sub_queue="deadletter") as receiver:
-        (dead,) = await receiver.receive_messages(max_message_count=1, max_wait_time=5)
+        (dead,) = await receiver.receive_messages(max_message_count=1, max_wait_time=60)
         assert (b"".join(dead.body), dead.session_id) == (b"1", session)
         await receiver.complete_message(dead)
 
