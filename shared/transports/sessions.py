@@ -19,6 +19,15 @@ _RENEWALS = 3
 """The number of renewals per lock duration. If one fails, the next still happens before the lock expires."""
 
 
+def _explained(error: SettlementError) -> SettlementError:
+    if "not found" not in str(error):
+        return error
+    return SettlementError(
+        f"{error} Another function on this instance probably had the same session id. At worst, the message is "
+        "delivered again."
+    )
+
+
 @asynccontextmanager
 async def kept_locked(
     settlement: Settles, session_id: str, lock: timedelta, report: Callable[[SettlementError], None] | None = None
@@ -37,7 +46,7 @@ async def kept_locked(
             except SettlementError as error:
                 if report and not reported:
                     reported = True
-                    report(error)
+                    report(_explained(error))
             await asyncio.sleep(lock.total_seconds() / _RENEWALS)
 
     renewing = asyncio.create_task(renew())

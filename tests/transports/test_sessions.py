@@ -4,13 +4,17 @@ import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from datetime import timedelta
+from types import SimpleNamespace
 from typing import Any
+
+import pytest
 
 from shared.idempotency import IdempotentConsumer, InboxMarker, RetentionWindow, SettlementFailed, UnitOfWork
 from shared.stores.memory import MemoryStore
 from shared.transports.service_bus import QueueConsumer, consume
 from shared.transports.sessions import kept_locked
 from shared.transports.settlement import Settlement
+from shared.transports.settling import SettlementError
 from tests.support import examples
 from tests.support.handlers import order_id_of
 from tests.support.settlement_service import SettlementService, client_of, serving
@@ -67,6 +71,19 @@ async def test_renewal_continues_after_a_timeout() -> None:
         kept_locked(settlement, "1001", LOCK),
     ):
         await until_renewed(service, 2)
+
+
+@pytest.mark.parametrize(
+    ("details", "is_explained"), [("SessionId a6 not found.", True), ("The lock was lost.", False)]
+)
+async def test_a_session_that_the_host_does_not_find_is_explained(details, is_explained):
+    async def renew_session(session_id):
+        raise SettlementError(f"RenewSessionLock failed: FAILED_PRECONDITION {details}")
+
+    reported = asyncio.Queue()
+    async with kept_locked(SimpleNamespace(renew_session=renew_session), "a6", LOCK, reported.put_nowait):
+        text = str(await reported.get())
+    assert (details in text, "Another function" in text) == (True, is_explained)
 
 
 async def test_failed_renewals_are_reported_once_and_the_message_is_still_completed() -> None:
