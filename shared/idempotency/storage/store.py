@@ -229,6 +229,11 @@ def is_strongly_consistent(store: Store) -> bool:
     return getattr(store, "is_strongly_consistent", False)
 
 
+def absence_guards_conflict(store: Store) -> bool:
+    """Return whether the store declares that two commits conflict if both guard the same absent document."""
+    return getattr(store, "absence_guards_conflict", False)
+
+
 async def read_latest(store: Store, partition: str, id: str) -> Document | None:
     """Read the current document, whichever process wrote it. Use this if no conditional write checks the result."""
     return await store.read(partition, id, bookmark=await latest_bookmark(store, partition))
