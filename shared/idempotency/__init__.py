@@ -68,7 +68,7 @@ from .markers.claims import StepState
 from .markers.marker import Marker
 from .markers.placement import EntityAsMarker, InboxMarker, Placement, RetentionWindow
 from .ordering.latest_state import LatestStateConsumer, State
-from .ordering.session_gaps import unblock
+from .ordering.session_changes import unblock
 from .ordering.sessions import AfterRejection, Line
 from .ordering.versions import Versions
 from .outbox.messages import Destination, DestinationKind, OutboxMessage, WhenRefused

@@ -45,6 +45,7 @@ SINCE_0_7 = Path("shared/app/once/resubmitted.py").is_file()
 SINCE_0_8 = Path("shared/app/invocation_id.py").is_file()
 SINCE_0_9 = Path("shared/relay/fan_out.py").is_file()
 SINCE_0_10 = Path("shared/operations/environment/cosmos_throttling.py").is_file()
+SINCE_0_11 = Path("shared/idempotency/ordering/session_documents.py").is_file()
 REPLAY = """
 import runpy, sys
 from contextlib import suppress
@@ -323,11 +324,19 @@ async def write_locked_rows(app, lot):
 
 async def write_given_up_message(program):
     """Leave a session that waits for its second message, after an operator has given up the first."""
-    from shared.idempotency.ordering.session_gaps import give_up_first
+    if SINCE_0_11:
+        from shared.idempotency.ordering.backlog import Address
+        from shared.idempotency.ordering.session_changes import give_up_first
+
+        session = (Address("given-up", "given-up"),)
+    else:
+        from shared.idempotency.ordering.session_gaps import give_up_first
+
+        session = ("given-up", "given-up")
 
     outcomes = [await deliver(program.ordered(refuse, "given-up"), id) for id in ("first", "second")]
     assert list(map(word, outcomes)) == ["Refused", "Blocked"]
-    await give_up_first(program.store, "given-up", "given-up", "first", START)
+    await give_up_first(program.store, *session, "first", START)
 
 
 async def write_once_outputs():

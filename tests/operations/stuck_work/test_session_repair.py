@@ -41,6 +41,7 @@ async def settle_next(consumer, receiver):
             body=b"".join(message.body),
             properties=properties,
             content_type=message.content_type,
+            session_id=message.session_id,
         )
         outcomes = await consumer.consume_all(deliveries_in(as_first_sent(delivery), None))
         if rejected := next((outcome for outcome in outcomes if isinstance(outcome, Rejected)), None):

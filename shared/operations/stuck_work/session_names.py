@@ -1,0 +1,37 @@
+"""Gives blocked sessions the names that operators see and type.
+
+`consumer:partition/session` is one session that has a document of its own. As an argument, `consumer:partition` means
+all lists of the partition. In output, it means the partition's own list or its only blocked session, so a session keeps
+the name that releases up to 0.10.0 gave it.
+"""
+
+from urllib.parse import unquote
+
+from ...idempotency.ordering.backlog import Address
+from ..pending import Pending
+
+
+def list_address(session: Pending) -> Address:
+    return Address(session.owner, session.partition, session.session_id)
+
+
+def name_of(address: Address) -> str:
+    name = f"{address.consumer}:{address.partition}"
+    if not address.session_id:
+        return name
+    encoded = address.session_id.replace("%", "%25").replace("/", "%2F")
+    return f"{name}/{encoded}"
+
+
+def names_for(address: Address) -> set[str]:
+    """Return the arguments that select a list."""
+    return {name_of(address), name_of(address.of_partition)}
+
+
+def meanings_of(consumer: str, name: str) -> list[Address]:
+    """Return the lists that a name could stand for. A partition key value can contain a slash too."""
+    whole = name.removeprefix(f"{consumer}:")
+    partition, _, encoded = whole.rpartition("/")
+    if partition and encoded:
+        return [Address(consumer, whole), Address(consumer, partition, unquote(encoded))]
+    return [Address(consumer, whole)]

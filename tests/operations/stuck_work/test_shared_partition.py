@@ -1,0 +1,302 @@
+"""Tests the commands and the console on sessions that share a partition, with the real SDKs."""
+
+import asyncio
+import html
+import json
+from contextlib import AsyncExitStack, asynccontextmanager
+from dataclasses import replace
+
+import pytest
+from azure.servicebus import ServiceBusMessage
+
+from shared.idempotency import Processed
+from shared.idempotency.ordering.backlog import Address
+from shared.operations.stuck_work import session_repair
+from shared.operations.stuck_work.session_letters import SessionLetters
+from tests.operations.stuck_work.test_session_repair import STORES, fix, settle_next
+from tests.support import previous_release
+from tests.support.console import console  # noqa: F401
+from tests.support.hotel import booking
+from tests.support.terminal import WHY, choices, with_reason
+from tests.support.waiting import eventually
+
+APP = "tests.operations.stores_app:app"
+QUEUE, PARTITION = "table-stays", "table-stays:1"
+
+
+@asynccontextmanager
+async def working(hotel, *sessions, queue=QUEUE, is_old=False):
+    """Settle the messages of these sessions."""
+    consumer = hotel.services.consumers[queue].consumer
+
+    async def work(receiver):
+        while True:
+            await settle_next(consumer, receiver)
+
+    def is_idle():
+        counts = hotel.bus.statistics()["queues"][queue]
+        return counts["active"] == counts["locked"] == 0
+
+    async with AsyncExitStack() as stack:
+        if is_old:
+            stack.enter_context(previous_release.running())
+            consumer = replace(consumer, line=previous_release.PreviousLine(100))
+        bus = hotel.services.service_bus()
+        receivers = [await stack.enter_async_context(bus.get_queue_receiver(queue, session_id=id)) for id in sessions]
+        tasks = [asyncio.create_task(work(receiver)) for receiver in receivers]
+        try:
+            yield
+            await eventually(is_idle, seconds=120)
+        finally:
+            for task in tasks:
+                task.cancel()
+            await asyncio.gather(*tasks, return_exceptions=True)
+
+
+async def send(hotel, session, bodies, queue=QUEUE, *, is_old=False):
+    """Send messages, which `bodies` has by their ids, and wait until they are settled."""
+    messages = [ServiceBusMessage(body, message_id=id, session_id=session) for id, body in bodies.items()]
+    async with (
+        working(hotel, session, queue=queue, is_old=is_old),
+        hotel.services.service_bus().get_queue_sender(queue) as sender,
+    ):
+        await sender.send_messages(messages)
+
+
+async def block(hotel, *sessions, queue=QUEUE, is_old=False):
+    """Have the first of each session's two messages refused. Those of session `a` have the ids `a0` and `a1`."""
+    for session in sessions:
+        bodies = {f"{session}0": booking("1", fault="Refused"), f"{session}1": booking("1")}
+        await send(hotel, session, bodies, queue, is_old=is_old)
+
+
+async def listed(hotel):
+    return json.loads((await hotel.cli("sessions", "list", "--json")).out)["items"]
+
+
+async def names(hotel):
+    return sorted(item["name"] for item in await listed(hotel))
+
+
+async def repair(hotel, *arguments, sessions, **options):
+    """Run `sessions repair` while the app works on `sessions`, and return its JSON."""
+    async with working(hotel, *sessions, **options):
+        return json.loads((await hotel.cli("sessions", "repair", *arguments, *WHY, "--json")).out)
+
+
+def outcomes(report):
+    return [(result["name"], result["resubmitted"], result["waiting"]) for result in report["results"]]
+
+
+@STORES
+async def test_the_command_that_status_prints_repairs_each_session_of_a_partition(hotel, queue, container):
+    await block(hotel, "a", "b/%", queue=queue)
+    await send(hotel, "c", {"c0": booking("1")}, queue)
+    partition = (await listed(hotel))[0]["partition"]
+    assert await names(hotel) == [f"{queue}:{partition}/a", f"{queue}:{partition}/b%2F%25"]
+    assert "line-ffff" not in (await hotel.cli("documents", "list", container)).out
+    erased = await hotel.services.runtime.stores[container].find(partition, {}, limit=90)  # as in erasure.md
+    assert [document.id for document in erased] == ["total"]
+
+    await fix(hotel, container, partition)
+    [group] = (await hotel.cli.json("status", code=1))["groups"]
+    report = await repair(hotel, *group["next_step"]["arguments"][2:-2], sessions=["a", "b/%"], queue=queue)
+    assert [result[1:] for result in outcomes(report)] == [(2, 0), (2, 0)]
+    assert (await names(hotel), hotel.counts(queue)) == ([], (0, 0))
+
+    again = await hotel.cli("sessions", "repair", f"{queue}:{partition}/b%2F%25", *WHY)
+    assert (again.code, "0 resubmitted. The session is open." in again.out) == (0, True)
+
+
+async def test_healthy_sessions_do_not_conflict_in_a_table_that_the_app_has_opened(hotel):
+    table = hotel.services.runtime.table("rooms")
+    for session in "ab":
+        assert isinstance(await hotel.deliver(booking("1"), session, QUEUE, session_id=session), Processed)
+
+    async def is_guarded(session):
+        return await table.requests.get("read", "1", Address(QUEUE, "1", session).id) is not None
+
+    assert [await is_guarded(session) for session in ("a", "b", None)] == [True, True, False]
+
+
+async def test_the_only_blocked_session_of_a_partition_keeps_its_released_name(hotel):
+    await block(hotel, "order-1")
+    assert await names(hotel) == [PARTITION]
+
+    await fix(hotel)
+    assert outcomes(await repair(hotel, PARTITION, sessions=["order-1"])) == [(PARTITION, 2, 0)]
+
+
+async def test_the_id_of_a_message_selects_its_session_for_a_repair(hotel):
+    await block(hotel, "a", "b")
+    await fix(hotel)
+    assert outcomes(await repair(hotel, "b0", sessions="b")) == [(f"{PARTITION}/b", 2, 0)]
+    assert hotel.counts(QUEUE) == (0, 2)
+
+
+@pytest.mark.parametrize(
+    ("name", "left", "count"),
+    [(f"{PARTITION}/a", 2, None), ("a1", 2, None), (PARTITION, 0, 3), ("10", 0, 3)],
+    ids=["a session", "a session's message", "the partition", "a message in the partition's list"],
+)
+async def test_unblocking_opens_what_the_name_stands_for_and_says_so(hotel, name, left, count):
+    await block(hotel, "a", "b", "1")
+    preview = await hotel.cli("sessions", "unblock", name, "--dry-run")
+    assert (f"all {count} blocked sessions" in preview.out) == bool(count)
+
+    assert (await hotel.cli("sessions", "unblock", name, *WHY)).code == 0
+    assert len(await names(hotel)) == left
+
+
+async def test_a_name_that_fits_a_session_and_a_partition_unblocks_neither(hotel):
+    await block(hotel, "b")
+    await hotel.deliver(booking("1/b", fault="Refused"), "other", QUEUE, session_id="1/b")
+    assert "Two sessions" in (await hotel.cli("sessions", "unblock", f"{PARTITION}/b", *WHY)).err
+
+    await hotel.cli("sessions", "unblock", "other", *WHY)
+    assert [item["message_id"] for item in await listed(hotel)] == ["b0"]
+
+
+async def test_the_released_name_gives_up_a_message_in_the_session_that_waits_for_it(hotel):
+    await block(hotel, "a", "b")
+    refused = await hotel.cli("sessions", "repair", PARTITION, "--without", "b1", *WHY)
+    assert (refused.code, "Only a first message" in refused.err) == (2, True)
+
+    report = await repair(hotel, PARTITION, "--without", "b0", sessions="b")
+    assert outcomes(report) == [(f"{PARTITION}/b", 1, 0)]
+    assert ([item["message_id"] for item in await listed(hotel)], hotel.counts(QUEUE)) == (["a0"], (0, 2))
+
+
+@pytest.mark.parametrize(("ref", "left"), [("a", []), ("other", [PARTITION])], ids=["a repeat", "another message"])
+async def test_the_partitions_name_gives_up_the_first_of_its_own_list_unless_that_is_a_repeat(hotel, ref, left):
+    await hotel.deliver(booking("1", ref="a", fault="Refused"), "m", "shared-ids", session_id="a")
+    await hotel.deliver(booking("1", ref=ref, fault="Refused"), "m", "shared-ids")
+    await hotel.cli("sessions", "repair", "shared-ids:1", "--without", "m", *WHY)
+
+    own = await hotel.services.runtime.stores["rooms"].read("1", Address("shared-ids", "1", "a").id)
+    assert len(await names(hotel)) == len(own.body["awaited"]) == len(left)
+
+
+async def test_a_dead_letter_belongs_only_to_the_session_in_which_it_was_sent(hotel):
+    """Neither message has a readable identity, so the two entries are equal."""
+    for session in "ab":
+        await send(hotel, session, {"m": booking("1", note=session)}, "shared-ids")
+    await repair(hotel, "shared-ids:1/b", "--without", "m", sessions="b", queue="shared-ids")
+
+    [letter] = await hotel.queued("shared-ids", sub_queue="deadletter")
+    assert letter.session_id == "a"
+
+
+async def test_a_gap_that_the_broker_has_left_is_reported_although_another_session_awaits_its_id(hotel):
+    await send(hotel, "a", {"m": booking("1", ref="a", fault="Refused")}, "shared-ids")
+    expiring = ServiceBusMessage(booking("1", ref="b"), message_id="m", session_id="b")
+    await hotel.dead_letter(expiring, queue="shared-ids")
+    assert "Session b has a gap" in " ".join((await hotel.cli("status")).out.split())
+
+
+async def test_a_session_is_not_called_open_while_its_partitions_list_blocks_it(hotel):
+    await block(hotel, "a", "1")
+    await send(hotel, "a", {"a2": booking("1")})
+    await fix(hotel)
+
+    for resubmitted in (2, 0):
+        report = await repair(hotel, f"{PARTITION}/a", sessions="a")
+        assert outcomes(report) == [(f"{PARTITION}/a", resubmitted, 3)]
+        assert "No session waited" not in json.dumps(report)
+
+    arguments = report["results"][0]["next_step"]["arguments"]
+    assert outcomes(await repair(hotel, *arguments[2:-2], sessions="a1")) == [(PARTITION, 3, 0)]
+
+
+async def test_a_session_is_not_called_open_if_the_repair_of_its_partitions_list_then_stops(hotel):
+    await block(hotel, "a")
+    await fix(hotel)
+    await send(hotel, "1", {"never": booking("1", after=99)})
+    report = await repair(hotel, PARTITION, sessions="a1")
+    assert outcomes(report) == [(f"{PARTITION}/a", 2, 1), (PARTITION, 1, 1)]
+
+
+async def test_the_repair_of_a_partitions_list_stops_at_a_session_that_is_still_blocked(hotel):
+    await send(hotel, "a", {"never": booking("1", after=99)})
+    await block(hotel, "1")
+    await send(hotel, "a", {"a1": booking("1")})
+    await fix(hotel)
+
+    report = await repair(hotel, PARTITION, sessions="a1")
+    assert outcomes(report) == [(f"{PARTITION}/a", 1, 1), (PARTITION, 2, 1)]
+    assert report["results"][1]["next_step"]["arguments"][2] == f"{PARTITION}/a"
+    assert "No session waited" not in json.dumps(report)
+
+
+async def test_a_list_of_0_10_that_mixes_sessions_is_repaired_with_one_copy_of_each_message(hotel, monkeypatch):
+    sent_together = []
+
+    def due(letters, *arguments, due=SessionLetters._due):
+        found, obstacle = due(letters, *arguments)
+        sent_together.append({letter.session_id for _, letter in found})
+        return found, obstacle
+
+    await block(hotel, "a", "b", "c", is_old=True)
+    await fix(hotel)
+    assert "6 would be resubmitted" in (await hotel.cli("sessions", "repair", PARTITION, "--dry-run")).out
+
+    monkeypatch.setattr(SessionLetters, "_due", due)
+    assert outcomes(await repair(hotel, PARTITION, sessions="abc")) == [(PARTITION, 6, 0)]
+    assert list(filter(None, sent_together)) == [{"a"}, {"b"}, {"c"}]
+
+
+async def test_a_repair_stops_after_a_few_copies_beside_0_10_and_succeeds_after_the_deployment(hotel):
+    await block(hotel, "a")
+    await fix(hotel)
+    [result] = (await repair(hotel, PARTITION, sessions="a", is_old=True))["results"]
+    assert result["resubmitted"] <= 2 * session_repair._MAX_BLOCKED_COPIES
+    assert "older library" in result["next_step"]["advice"]
+
+    again, unblocking = (step["arguments"] for step in choices(result["next_step"]))
+    assert unblocking[:2] == ["sessions", "unblock"]
+    async with working(hotel, "a"):
+        assert (await hotel.cli(*with_reason(again))).code == 0
+    assert (await hotel.nights("1"), hotel.counts(QUEUE)) == (2, (0, 0))
+
+
+async def test_resubmitting_follows_each_sessions_own_order(hotel):
+    await block(hotel, "a", "b")
+    await fix(hotel)
+    assert "waits for b0" in (await hotel.cli("dead-letters", "resubmit", "--message-id", "b1", *WHY)).out
+
+    async with working(hotel, "a", "b"):
+        await hotel.cli("dead-letters", "resubmit", "--consumer", QUEUE, *WHY)
+    assert (await hotel.nights("1"), await names(hotel)) == (4, [])
+
+
+async def test_explain_finds_a_blocked_session_by_its_id(hotel):
+    await block(hotel, "order-1", "order-2")
+    shown = (await hotel.cli("explain", "order-2")).out
+    assert (f"{PARTITION}/order-2" in shown, "order-1" in shown) == (True, False)
+
+
+async def test_the_console_lists_and_previews_one_session(hotel, console):  # noqa: F811
+    await block(hotel, "<a>", "b")
+    await fix(hotel)
+    assert f"<h2>{html.escape(f'{PARTITION}/<a>')} " in await console.get("/sessions")
+    assert "2 would be resubmitted" in await console.post("/sessions/repair", name=f"{PARTITION}/<a>")
+    assert "all 2 blocked sessions" in await console.post("/sessions/unblock", name=PARTITION)
+
+
+@pytest.mark.parametrize("has_session_ids", [True, False])
+async def test_after_a_restore_an_archive_opens_the_sessions_whose_dead_letters_are_gone(
+    hotel, tmp_path, has_session_ids
+):
+    """The restored database waits for messages that a later repair had processed and removed."""
+    lines = []
+    for session in "ab":
+        for number, fault in enumerate(("Refused", "")):
+            body = booking("1", fault=fault)
+            await hotel.deliver(body, f"{session}{number}", QUEUE, session_id=session)
+            line = {"messageId": f"{session}{number}", "bodyText": body.decode()}
+            lines.append(line | {"sessionId": session} if has_session_ids else line)
+    await fix(hotel)
+
+    (tmp_path / "archive.jsonl").write_text("\n".join(map(json.dumps, lines)))
+    assert (await hotel.cli("replay", QUEUE, tmp_path / "archive.jsonl", *WHY)).code == 0
+    assert (await hotel.nights("1"), await names(hotel)) == (4, [])
