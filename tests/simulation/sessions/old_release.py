@@ -19,9 +19,9 @@ async def keep_in_line(work):
         work.replace(document | {"awaited": document["awaited"][1:]})
 
 
-async def record(store, key, delivery, outcome, limit):
+async def record(store, partition, key, delivery, outcome, limit):
     """Raises `TransientFailure` if the list is full, so that the message stays at the head of its session."""
-    document = await read_latest(store, delivery.session_id, _ID)
+    document = await read_latest(store, partition, _ID)
     empty = {"id": _ID, "type": "line", "consumer": CONSUMER, "awaited": [], "passedOver": []}
     body = document.body if document else empty
     awaited = list(body["awaited"])
@@ -44,7 +44,7 @@ async def record(store, key, delivery, outcome, limit):
     if awaited != body["awaited"]:
         changed = {**body, "awaited": awaited}
         write = Replace(_ID, changed, document.etag) if document else Create(_ID, changed)
-        await store.commit(delivery.session_id, [write])
+        await store.commit(partition, [write])
 
 
 def _position(awaited, key, delivery):

@@ -1,6 +1,5 @@
 """Makes the app's functions other than its handler fail for some messages, as if a schema registry were down."""
 
-import json
 from dataclasses import dataclass
 from math import inf
 
@@ -42,6 +41,10 @@ class Outages:
         self._left = dict.fromkeys(world.steps, _MOST_PER_SESSION)
         self.failed_calls = 0
 
+    def end(self):
+        """Let no further outage begin."""
+        self._left = dict.fromkeys(self._left, 0)
+
     def unreliable(self, name, function):
         """Return the function as the workers see it. The operators' commands are not affected."""
 
@@ -56,9 +59,8 @@ class Outages:
         return call if name in self._world.scenario.failing else function
 
     def _outage_for(self, name, delivery):
-        session = delivery.session_id
-        step = self._world.steps[session][json.loads(delivery.body)["number"]]
-        place = name, self._world.broker.sessions[session][0].sequence_number, step.number
+        step = self._world.step_of(delivery)
+        place = name, self._world.broker.sessions[step.session][0].sequence_number, step.number
         if place not in self._outages:
             self._outages[place] = self._draw(name, step)
         return self._outages[place]
@@ -70,6 +72,7 @@ class Outages:
             return None
 
         self._left[step.session] -= 1
+        self._world.independence.note_failure(step.session)
         outage = _Outage(*self._error_and_seconds(name, step), healthy_calls=random.choice((0, 0, 0, 1, 2)))
         self._world.note(step.session, [step.number], name, "will raise", outage.error.__name__, outage.seconds)
         return outage
@@ -77,7 +80,8 @@ class Outages:
     def _error_and_seconds(self, name, step):
         """Leave out what the manual lists under "Gaps that the app cannot record"."""
         scenario = self._world.scenario
-        is_needed_for_gap = name == "partition" or (scenario.message_ids == "shared" and name != "meaning")
+        shares_ids = scenario.message_ids in ("shared", "numbered")
+        is_needed_for_gap = name == "partition" or (shares_ids and name != "meaning")
 
         if scenario.outage == "brief":
             is_valid = step.fault in (None, "refused") and not scenario.ids.endswith("declared late")

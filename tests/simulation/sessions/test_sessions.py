@@ -7,7 +7,7 @@ import pytest
 from .__main__ import SEARCH
 from .outages import FUNCTIONS
 from .planted import PLANTED
-from .scenario import draw_without_outages
+from .scenario import draw_with_equal_ids, draw_without_outages
 
 REACHED = {
     "slots",
@@ -27,10 +27,11 @@ REACHED = {
     "FingerprintMismatch",
 }
 WITHOUT_OUTAGES = replace(SEARCH, draw=draw_without_outages)
+EQUAL_IDS = replace(SEARCH, draw=draw_with_equal_ids)
 SEEDS = {
-    "first": (SEARCH, [2, 3], {"slots", "opened"}),
+    "first": (EQUAL_IDS, [2, 3], {"slots", "opened"}),
     "all": (WITHOUT_OUTAGES, [*range(4, 30), 40, 58, 161, 441, 629, 1050, 1158, 4169, 7120066], REACHED),
-    "outages": (SEARCH, [7, 9, 11, 25, 29, 243], {"Failed", *(f"{name} failed" for name in FUNCTIONS)}),
+    "outages": (EQUAL_IDS, [7, 9, 11, 25, 29, 243], {"Failed", *(f"{name} failed" for name in FUNCTIONS)}),
 }
 
 

@@ -1,0 +1,38 @@
+"""An operator who replays an archive of one session, in which the entries have no session id."""
+
+import asyncio
+from dataclasses import replace
+from itertools import takewhile
+
+from shared.idempotency import Rejected
+from shared.transports.cloud_events import deliveries_in
+
+from .database import Connection
+from .independence import MAY_BLOCK_PARTITION
+
+WITHOUT_DEAD_LETTER = "replayed a finished message into a list"
+"""An invalid entry is rejected even if its correction was applied. It then blocks the partition, as in 0.10.0."""
+
+
+async def replay(world, after):
+    await asyncio.sleep(after)
+    session = world.random.choice(list(world.steps))
+    steps = list(takewhile(_can_be_recognised, world.steps[session]))
+    for step in steps:
+        step.is_replayed = True
+    messages = {id(step.first_delivery): step.first_delivery for step in steps}.values()
+    entries = [entry for message in messages for entry in deliveries_in(replace(message, session_id=None), None)]
+
+    MAY_BLOCK_PARTITION.set(True)
+    outcomes = await world.app.consumer(Connection(world).store()).consume_all(entries, patience=600)
+    world.note("replayed", session, [getattr(outcome, "reason", type(outcome).__name__) for outcome in outcomes])
+    world.reached.add("replayed")
+
+    rejected = [entry for entry, outcome in zip(entries, outcomes, strict=True) if isinstance(outcome, Rejected)]
+    if not all(world.step_of(entry).is_due for entry in rejected):
+        world.reached.add(WITHOUT_DEAD_LETTER)
+
+
+def _can_be_recognised(step):
+    """A message without an id of its own is not recognised as a copy, so the archive ends before it."""
+    return step.fault not in ("no id", "reused id")
