@@ -156,12 +156,11 @@ class SessionDocuments:
             return self.partition_document
         return self.own
 
-    async def remove(self, document: SessionDocument, entry: Entry, *also_known_as: Entry) -> None:
+    async def remove(self, document: SessionDocument, entry: Entry) -> None:
         """Remove an entry from a document's list, and its repeat from the partition's."""
         await document.backlog.remove(entry)
         if document is not self.partition_document:
-            for message in (entry, *also_known_as):
-                await self.partition_document.backlog.remove_repeat(message)
+            await self.partition_document.backlog.remove_repeat(entry)
 
     def remember_given_up(self, entry: Entry, at: datetime) -> None:
         """Record that an operator has given up this message.

@@ -164,7 +164,7 @@ async def test_a_session_that_goes_on_reads_nothing_and_records_its_gap_in_the_p
     consumer = tenant.consumer(line=Line(3, AfterRejection.GO_ON))
     await tenant.block("a", 1, consumer)
     assert [entry["messageId"] for entry in (await tenant.body())["passedOver"]] == ["a0"]
-    assert await tenant.body("a") is None
+    assert tenant.store.calls == ["read", "read", "commit"]  # the marker, and the partition's document
 
     tenant.store.calls.clear()
     assert (await send(consumer, step("a", 1)), tenant.store.calls) == (["Processed"], ["commit"])
@@ -254,6 +254,13 @@ async def test_a_copy_with_an_edited_session_id_fills_the_gap_of_its_original(te
     assert await tenant.lists() == {"a": ["a1"]}
 
 
+async def test_a_copy_with_an_edited_session_id_waits_behind_the_gap_of_its_new_session(tenant):
+    await tenant.block("a")
+    await tenant.block("b")
+    edited = copy_of(step("a", 0, session_id="b"), **{REPLACES: "a0"})
+    assert await send(tenant.consumer(), edited) == ["Blocked"]
+
+
 async def test_an_edited_copy_does_not_fill_another_sessions_gap_that_only_has_its_id(tenant):
     consumer = tenant.consumer(identity=by_body)
     await send(consumer, replace(step("a", 0, message_id="m0"), body=b"{"))
@@ -285,6 +292,15 @@ async def test_a_renamed_message_takes_the_repeat_of_its_original_with_it(tenant
     await with_repeats(tenant, 2)
     await send(tenant.consumer(), copy_of(step("a", 0, message_id="new"), **{REPLACES: "a0"}))
     assert await tenant.lists() == {"a": ["a1"], None: ["a1"]}
+
+
+async def test_a_renamed_message_frees_the_slots_of_both_its_names(tenant):
+    await with_repeats(tenant, 21)
+    consumer = tenant.consumer()
+    await send(consumer, step("a", 20, message_id="new", session_id=None), *steps("a", range(20)))
+
+    await send(consumer, copy_of(step("a", 20, message_id="new"), **{REPLACES: "a20"}))
+    assert await send(consumer, step("a", 21)) == ["Processed"]
 
 
 async def test_a_given_up_message_takes_its_repeat_with_it(tenant):
@@ -430,7 +446,7 @@ async def test_sessions_that_are_blocked_during_an_upgrade_stay_in_order(tenant)
 async def test_after_a_rollback_nothing_passes_a_gap_and_the_next_upgrade_repairs_it(tenant):
     old, new = tenant.consumer(line=PreviousLine(3)), tenant.consumer()
     await tenant.block("a", 25)
-    assert await send(old, step("a", 25), step("b", 0), *steps("a", range(25))) == ["Blocked"] * 27
+    assert await send(old, step("a", 25), step("b", 0), *steps("a", range(26))) == ["Blocked"] * 28
 
     assert set(await send(new, *steps("a", range(26)), step("b", 0))) == {"Processed"}
     assert await send(old, step("a", 26), step("b", 1)) == ["Processed"] * 2

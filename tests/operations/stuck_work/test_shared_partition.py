@@ -261,12 +261,13 @@ async def test_a_repair_stops_after_a_few_copies_beside_0_10_and_succeeds_after_
 
 async def test_resubmitting_follows_each_sessions_own_order(hotel):
     await block(hotel, "a", "b")
+    await send(hotel, "a", {"a2": booking("1")}, is_old=True)  # This is the first in the partition's list.
     await fix(hotel)
     assert "waits for b0" in (await hotel.cli("dead-letters", "resubmit", "--message-id", "b1", *WHY)).out
 
     async with working(hotel, "a", "b"):
         await hotel.cli("dead-letters", "resubmit", "--consumer", QUEUE, *WHY)
-    assert (await hotel.nights("1"), await names(hotel)) == (4, [])
+    assert (await hotel.nights("1"), await names(hotel)) == (5, [])
 
 
 async def test_explain_finds_a_blocked_session_by_its_id(hotel):
