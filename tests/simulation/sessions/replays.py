@@ -17,7 +17,8 @@ WITHOUT_DEAD_LETTER = "replayed a finished message into a list"
 async def replay(world, after):
     await asyncio.sleep(after)
     session = world.random.choice(list(world.steps))
-    steps = list(takewhile(_can_be_recognised, world.steps[session]))
+    steps = takewhile(_can_be_recognised, world.steps[session])
+    steps = [step for step in steps if not world.producers.is_taken_for_correction(step)]
     for step in steps:
         step.is_replayed = True
     messages = {id(step.first_delivery): step.first_delivery for step in steps}.values()
