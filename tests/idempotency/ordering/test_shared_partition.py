@@ -452,6 +452,12 @@ async def test_after_a_rollback_nothing_passes_a_gap_and_the_next_upgrade_repair
     assert await send(old, step("a", 26), step("b", 1)) == ["Processed"] * 2
 
 
+async def test_0_10_stops_at_the_roster_before_the_partitions_own_first_entry(tenant):
+    await tenant.block("a")
+    await send(tenant.consumer(), step("a", 2, session_id=None))
+    assert await send(tenant.consumer(line=PreviousLine(3)), step("a", 2)) == ["Blocked"]
+
+
 async def test_0_10_drops_a_copy_that_was_given_up_in_a_sessions_own_list(tenant):
     await tenant.block("a", 1)
     await give_up_first(tenant.memory, address("a"), "a0", LATER)

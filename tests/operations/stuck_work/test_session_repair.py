@@ -242,6 +242,24 @@ async def repair(hotel, without=None):
     return results[0]
 
 
+async def test_it_does_not_keep_resending_the_messages_behind_a_copy_that_got_lost(hotel, monkeypatch):
+    def losing_the_first(*arguments, redelivery_to=session_repair.redelivery_to):
+        redelivery = redelivery_to(*arguments)
+        deliver = redelivery.deliver
+        redelivery.deliver = lambda copies: deliver(
+            [each for each in copies if each.original.failed.message_id != "m0"]
+        )
+        return redelivery
+
+    await block(hotel, 3)
+    await fix(hotel)
+    monkeypatch.setattr(session_repair, "redelivery_to", losing_the_first)
+    monkeypatch.setattr(session_repair, "_MAX_STALL", 2)
+    async with working(hotel):
+        [result] = (await hotel.cli.json("sessions", "repair", SESSION, *WHY, code=1))["results"]
+    assert (result["resubmitted"], result["waiting"]) == (3, 3)
+
+
 async def test_it_outwaits_a_long_queue_ahead_of_its_copies(hotel):
     await block(hotel, 1)
     await fix(hotel)
