@@ -26,12 +26,27 @@ REACHED = {
     "NoStableKey",
     "FingerprintMismatch",
 }
+REACHED_IF_SHARED = {
+    "several blocked sessions",
+    "passed a blocked session",
+    "two kinds of list",
+    "a full roster",
+    "replayed",
+    "named an old instance",
+    "gave up",
+}
+SHARED_SEEDS = [
+    *(176, 1012, 1032, 1053, 1060, 1064, 1073, 1082, 1088, 1107, 1111, 1113, 1114),
+    *(1137, 1170, 1185, 1212, 1224, 1227, 1251, 1252, 1271, 1277, 1351, 1356, 1357),
+]
+"""Together, they cross each layout with each store, and both old releases with each time at which they run."""
 WITHOUT_OUTAGES = replace(SEARCH, draw=draw_without_outages)
 EQUAL_IDS = replace(SEARCH, draw=draw_with_equal_ids)
 SEEDS = {
     "first": (EQUAL_IDS, [2, 3], {"slots", "opened"}),
     "all": (WITHOUT_OUTAGES, [*range(4, 30), 40, 58, 161, 441, 629, 1050, 1158, 4169, 7120066], REACHED),
     "outages": (EQUAL_IDS, [7, 9, 11, 25, 29, 243], {"Failed", *(f"{name} failed" for name in FUNCTIONS)}),
+    "shared partitions": (SEARCH, SHARED_SEEDS, REACHED_IF_SHARED),
 }
 
 
