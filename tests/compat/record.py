@@ -23,8 +23,6 @@ _EDITED_BY_USERS = (
     *("function_app.py", "topology.json"),
     *("shared/topology.json", "shared/wiring.py", "shared/consumers.py", "shared/resources.py"),
 )
-_SESSION_MODULES = ("backlog.py", "missing.py", "session*.py")
-"""The sessions simulation runs these beside the current code, as in a rolling update."""
 _KEYED_APP = """\
 from idempotent_consumers.app import IdempotentApp
 
@@ -58,9 +56,6 @@ async def run(*command, cwd, **settings):
 
 def sources(tree):
     yield from ((name, (tree / name).read_text()) for name in _EDITED_BY_USERS if (tree / name).exists())
-    for pattern in _SESSION_MODULES:
-        for module in sorted(tree.glob(f"shared/idempotency/ordering/{pattern}")):
-            yield str(module.relative_to(tree)), module.read_text()
     for page in (tree / "README.md", *sorted(tree.glob("docs/**/*.md"))):
         for number, block in enumerate(re.findall(r"(?ms)^```python\n(.*?)^```$", page.read_text())):
             yield f"{page.relative_to(tree)}#{number}", block

@@ -3,18 +3,21 @@
 That release keeps one list for a partition. It knows neither the sessions' own documents nor the roster.
 """
 
+import json
 import sys
 from contextlib import ExitStack
 from functools import partial
+from pathlib import Path
 from types import ModuleType, SimpleNamespace
 from unittest.mock import patch
 
 from shared.idempotency import AfterRejection, Line, consumer
 from shared.idempotency.identity.identification import session_entry
 from shared.idempotency.processing import handler_run
-from tests.compat.recorded import files_of
 
 _PACKAGE = "shared.idempotency.ordering_0_10"
+_SOURCES = json.loads(Path(__file__).with_suffix(".json").read_text())
+"""Four modules of `ordering/` at 52c8d261. In separate files, git could mistake them for renamed source files."""
 
 
 class PreviousLine(Line):
@@ -22,11 +25,10 @@ class PreviousLine(Line):
 
 
 def _load(name):
-    path = f"shared/idempotency/ordering/{name}.py"
-    source = files_of("52c8d261")[path].replace("state.vacated", "state.turn")  # That field has a new name.
+    source = _SOURCES[name].replace("state.vacated", "state.turn")  # That field has a new name.
     module = sys.modules[f"{_PACKAGE}.{name}"] = ModuleType(f"{_PACKAGE}.{name}")
     module.__package__ = _PACKAGE
-    exec(compile(source, f"{path} of 0.10.0", "exec"), vars(module))  # noqa: S102
+    exec(compile(source, f"{name}.py of 0.10.0", "exec"), vars(module))  # noqa: S102
     module.AfterRejection = AfterRejection
     return module
 
