@@ -1,4 +1,4 @@
-"""Runs the session code of 0.10.0, from its recorded sources, inside today's consumer.
+"""Runs the session and version code of 0.10.0, from its recorded sources, inside today's consumer.
 
 That release keeps one list for a partition. It knows neither the sessions' own documents nor the roster.
 """
@@ -17,7 +17,7 @@ from shared.idempotency.processing import handler_run
 
 _PACKAGE = "shared.idempotency.ordering_0_10"
 _SOURCES = json.loads(Path(__file__).with_suffix(".json").read_text())
-"""Four modules of `ordering/` at 52c8d261. In separate files, git could mistake them for renamed source files."""
+"""Five modules of `ordering/` at 52c8d261. In separate files, git could mistake them for renamed source files."""
 
 
 class PreviousLine(Line):
@@ -34,7 +34,8 @@ def _load(name):
 
 
 sys.modules[_PACKAGE] = ModuleType(_PACKAGE)
-modules = SimpleNamespace(**{name: _load(name) for name in ("missing", "backlog", "sessions", "session_gaps")})
+_IN_IMPORT_ORDER = ("missing", "backlog", "sessions", "session_gaps", "versions")
+modules = SimpleNamespace(**{name: _load(name) for name in _IN_IMPORT_ORDER})
 
 
 def running():
@@ -55,3 +56,12 @@ def running():
     patches.enter_context(patch.object(consumer, "Sessions", sessions_of_release))
     patches.enter_context(patch.object(handler_run, "_check_session", check_by_release))
     return patches
+
+
+def counting_versions():
+    """While this is active, every consumer reads and writes its version counters as in 0.10.0."""
+
+    async def advance(versions, consumer, delivery, fingerprint, work, _message_type):
+        await modules.versions.advance(versions, consumer, delivery, fingerprint, work)
+
+    return patch.object(handler_run, "advance", advance)

@@ -1,5 +1,6 @@
 """Messages with a version: an older one, come late, changes nothing."""
 
+from contextlib import nullcontext
 from itertools import permutations
 from typing import Any
 
@@ -17,6 +18,7 @@ from shared.idempotency import (
     UnitOfWork,
     Versions,
 )
+from tests.support import previous_release
 from tests.support.counter import Bench, delivery, kinds, parse
 
 
@@ -75,6 +77,47 @@ async def test_a_strict_consumer_waits_for_what_is_missing() -> None:
         await strict.consume(said(2), patience=5)
     assert isinstance(await strict.consume(said(1)), Processed)
     assert isinstance(await strict.consume(said(2, attempt=2)), Processed)
+
+
+@pytest.mark.parametrize(
+    ("versions", "by_0_10", "ending"),
+    [
+        ([1, 0], [], "Refused"),
+        ([1, 2, 3, 0], [], "Refused"),
+        ([0, 0], [], "Stale"),
+        ([0, 1, 2, 0], [], "Stale"),
+        ([1, 2, 0], [1], "Stale"),
+        ([0, 1, 0], [0], "Stale"),
+        ([1, 2, 3, 0], [2], "Stale"),
+        ([1, 2, 0], [0], "Stale"),
+    ],
+)
+async def test_a_late_strict_version_0_is_refused_only_if_it_is_known_to_be_no_copy(versions, by_0_10, ending):
+    """The versions in `by_0_10` reach an instance of that release, and each message has a new id."""
+    strict = setting(Bench(), strict=True)
+    outcomes = []
+    for number, version in enumerate(versions):
+        with previous_release.counting_versions() if version in by_0_10 else nullcontext():
+            outcomes.append(await strict.consume(said(version, message_id=f"m{number}")))
+
+    *earlier, last = outcomes
+    assert set(kinds(earlier)) == {Processed}
+    assert getattr(last, "reason", type(last).__name__) == ending
+
+
+async def test_a_late_version_0_is_stale_if_gaps_are_allowed():
+    plain = setting(Bench())
+    assert kinds([await plain.consume(said(version)) for version in (1, 0)]) == [Processed, Stale]
+
+
+async def test_a_strict_counter_stays_small():
+    bench = Bench()
+    await setting(bench, strict=True).consume_all([said(version) for version in range(1, 201)])
+
+    [counter] = [document.body async for document in bench.memory.having("type", "version")]
+    assert counter["version"] == 200
+    assert counter["withoutZero"] is True
+    assert len(counter["recentDigests"].split()) == 32
 
 
 @pytest.mark.parametrize("version", [None, "one", 2**64, -1, True, 1.5])
