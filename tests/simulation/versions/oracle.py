@@ -1,0 +1,105 @@
+"""Requires a reason for each message that is not applied, and for each warning."""
+
+from collections import defaultdict
+from itertools import pairwise
+
+from shared.idempotency import Reason, Rejected, Stale
+
+from ..generated.oracle import Violation
+
+TIE_WARNING = "same version"
+ZERO_WARNING = "received version 0"
+REMEMBERED_VERSIONS = 32
+"""The manual says that a reused strict version is noticed only among this many."""
+
+
+class Oracle:
+    def __init__(self, scenario, warnings):
+        """`warnings` returns the texts that the app has logged so far."""
+        self.applied = defaultdict(list)
+        """Each entity's committed changes, in order."""
+        self.reached = set()
+        self._scenario = scenario
+        self._warnings = warnings
+        self._ended = set()
+        self._rejected_entities = set()
+
+    def note_outcome(self, number, outcome):
+        change = self._scenario.changes[number]
+        self._ended.add(number)
+
+        if isinstance(outcome, Stale):
+            reason = self._why_stale(change)
+        elif isinstance(outcome, Rejected):
+            reason = self._why_rejected(change, outcome.reason)
+            self._rejected_entities.add(change.entity)
+        else:
+            reason = change in self.applied[change.entity] and "applied"
+
+        if not reason:
+            versions = [applied.version for applied in self.applied[change.entity]]
+            raise Violation(f"{change} ended as {outcome} without a reason. The applied versions are {versions}.")
+        self.reached.add(reason)
+
+    def _why_stale(self, change):
+        applied = self.applied[change.entity]
+        newer = [other for other in applied if other.version > change.version]
+
+        if change in applied:
+            return "copy"
+        if newer and self._scenario.mode != "strict":
+            return "higher version"
+        if not self._twin_of(change):
+            return None
+        if self._was_warned(TIE_WARNING):
+            return "overtaken tie" if newer else "tie"
+        return len(newer) >= REMEMBERED_VERSIONS and "tie beyond the limit"
+
+    def _why_rejected(self, change, reason):
+        scenario = self._scenario
+        versions = [applied.version for applied in self.applied[change.entity]]
+        is_strict = scenario.mode == "strict"
+
+        match reason:
+            case Reason.FINGERPRINT_MISMATCH:
+                twin = self._twin_of(change)
+                return twin and twin.content != change.content and "reused version"
+            case Reason.REFUSED:
+                return is_strict and change.version == 0 and versions[:1] == [1] and "late zero"
+            case Reason.FAILED:
+                # A queue delivers a late predecessor while its successor waits. Sessions and hubs do not.
+                causes = {"missing"} if scenario.trigger == "queue" else {"missing", "late", "swapped"}
+                is_early = change.version > max(versions, default=0) + 1
+                return is_strict and is_early and causes & scenario.oddities and "gap"
+            case Reason.BLOCKED:
+                return scenario.trigger == "sessions" and change.entity in self._rejected_entities and "blocked"
+        return None
+
+    def _twin_of(self, change):
+        return next((other for other in self.applied[change.entity] if other.version == change.version), None)
+
+    def _was_warned(self, text):
+        return any(text in warning for warning in self._warnings())
+
+    def check_end(self):
+        scenario = self._scenario
+        if unfinished := set(range(len(scenario.changes))) - self._ended:
+            raise Violation(f"The messages {sorted(unfinished)} have no outcome.")
+
+        for entity, applied in self.applied.items():
+            self._check_order(entity, [change.version for change in applied])
+
+        if self._was_warned(TIE_WARNING) and "tie" not in scenario.oddities:
+            raise Violation("The app was warned of a reused version, although none was reused.")
+        has_zero = scenario.mode == "strict" and any(change.version == 0 for change in scenario.changes)
+        if self._was_warned(ZERO_WARNING) and not has_zero:
+            raise Violation("The app was warned of a strict version 0, although there was none.")
+
+    def _check_order(self, entity, versions):
+        steps = {later - earlier for earlier, later in pairwise(versions)}
+        if any(step < 1 for step in steps):
+            raise Violation(f"{entity} was changed twice or out of order: {versions}")
+
+        has_skipped = steps - {1} or min(versions, default=1) > 1
+        if self._scenario.mode == "strict" and has_skipped:
+            raise Violation(f"{entity} skipped a strict version: {versions}")

@@ -1,0 +1,94 @@
+"""The fixed seeds for versions, the bugs that they must find, and the speed of strict versions."""
+
+from dataclasses import replace
+from itertools import product
+
+import pytest
+
+from shared.idempotency.ordering import latest_state, versions
+from shared.idempotency.processing import handler_run
+from shared.idempotency.retries.backoff import Backoff
+from tests.support import previous_release
+from tests.support.effect_bench import run_virtually
+
+from ..generated.oracle import Violation
+from .__main__ import SEARCH
+from .scenario import Change, Scenario
+from .world import World
+
+SEEDS = range(200)
+
+
+def test_every_message_is_applied_or_there_is_a_reason():
+    reached = set()
+    for seed in SEEDS:
+        covered, failure = SEARCH.summarize(seed)
+        assert failure is None, SEARCH.explain(seed)
+        reached |= covered
+
+    consumers = map(" on ".join, product(["plain", "strict", "latest"], ["queue", "sessions", "hub"]))
+    stale = {"copy", "higher version", "tie", "overtaken tie"}
+    rejected = {"reused version", "late zero", "gap", "blocked"}
+    assert reached >= {*consumers, *stale, *rejected, "flow"}
+
+
+def first_violation():
+    return str(next((failure for _, failure in map(SEARCH.run_seed, SEEDS) if isinstance(failure, Violation)), None))
+
+
+@pytest.mark.parametrize(
+    ("owner", "name", "bug", "violation"),
+    [
+        (versions, "_check_version_zero", lambda *_: None, "version=0"),
+        (versions, "_RECENT_STRICT_VERSIONS", 1, "is older than the stored version"),
+        (versions, "_is_same_message", lambda *_: False, "although none was reused"),
+        (handler_run, "_routed_type", lambda *_: None, "ended as Stale"),
+        (latest_state, "_is_part_of", lambda *_: True, "is not newer than"),
+        (Backoff, "delay_until_turn", lambda backoff, gap, _: backoff.next_delay(gap), "Strict versions in order took"),
+    ],
+    ids=[
+        "a late version 0 is dropped",
+        "an overtaken tie is not noticed",
+        "a copy is reported",
+        "the type is not compared",
+        "a tie of states is not noticed",
+        "early versions back off",
+    ],
+)
+def test_a_planted_bug_is_found(monkeypatch, owner, name, bug, violation):
+    monkeypatch.setattr(owner, name, bug)
+    assert violation in first_violation()
+
+
+def test_the_counters_of_0_10_drop_messages_without_a_reason():
+    with previous_release.counting_versions():
+        assert "ended as Stale" in first_violation()
+
+
+IMPORT = Scenario(
+    mode="strict",
+    trigger="queue",
+    types=["Paid"],
+    changes=[Change("acme", "o1", version, "Paid", "first") for version in range(1, 151)],
+    oddities=set(),
+    interval=0,
+    handler_seconds=1,
+    instances=1,
+    slots=16,
+    loses_responses=False,
+)
+
+
+def ran(scenario):
+    world = World(scenario, None)
+    run_virtually(world.run())
+    return world
+
+
+@pytest.mark.parametrize(("instances", "requests_of_0_10"), [(1, 5712), (4, 19796)])
+def test_150_strict_versions_flow_about_as_fast_as_in_a_session(instances, requests_of_0_10):
+    serial = ran(replace(IMPORT, trigger="sessions"))
+    world = ran(replace(IMPORT, instances=instances))
+
+    assert world.seconds <= 1.5 * serial.seconds
+    assert world.requests <= requests_of_0_10
