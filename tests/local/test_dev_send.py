@@ -3,6 +3,7 @@
 import json
 import re
 import shlex
+from collections import Counter
 
 from tests.support.terminal import run_in
 
@@ -118,3 +119,32 @@ def test_commits_and_timers(tmp_path):
         assert "Run 1: failed. ValueError: no such luck." in send("plain --wait 200", exit_code=1)
         [advice] = [line for line in send("write_report --wait 200").splitlines() if line.startswith("Note: ")]
         assert '"edition":2}' in send(advice.rpartition(" send ")[2] + " --wait 200")
+
+
+BILLING = """
+from datetime import UTC, datetime
+
+from idempotent_consumers import Occurrence
+from idempotent_consumers.app import IdempotentApp
+
+app = IdempotentApp(database="shop")
+bills = app.container("bills", partition_key="/tenant")
+
+
+async def tenants_due(now):
+    for tenant in range(1200):
+        yield Occurrence("billing", datetime(2026, 1, 1, tzinfo=UTC), step=f"t{tenant}")
+
+
+@app.on_timer("0 0 0 1 1 *", name="billing", container=bills, partition="step", due=tenants_due)
+async def bill(occurrence: Occurrence, work) -> None:
+    work.create({"id": "bill"})
+"""
+
+
+def test_a_timer_bills_each_of_1200_tenants_once(tmp_path):
+    with running(tmp_path, BILLING, "warning") as (folder, dev):
+        dev.until("Ready")
+        ran = run_in(folder, "send", "billing", "--times", "2", "--json", "--wait", "400")
+        outcomes = [Counter(each["outcome"] for each in run) for run in ran.json["copies"]]
+        assert outcomes == [{"processed": 1200}, {"duplicate": 1200}]

@@ -4,6 +4,7 @@ import asyncio
 import warnings
 from datetime import timedelta
 from decimal import Decimal
+from itertools import count
 
 import pytest
 from idempotent_consumers import (
@@ -184,6 +185,50 @@ async def test_a_timer_runs_once_for_each_due_time():
     assert await harness.run_timer("daily") == [Processed(1)]
     assert await harness.run_timer("daily") == [Duplicate(1, harness.now)]
     assert await harness.run_timer("daily", harness.now + timedelta(days=1)) == [Processed(2)]
+
+
+def billing(tenants):
+    """Return an app whose timer publishes a bill for each tenant, which a second consumer books."""
+    app, required_options = bank()
+    bills = app.queue("bills")
+
+    async def due(now):
+        for tenant in tenants():
+            yield Occurrence("billing", now, step=str(tenant))
+
+    options = required_options | {"partition": "step"}
+
+    @app.on_timer("0 0 12 * * *", name="billing", due=due, publishes=[bills], **options)
+    async def bill(message: Occurrence, work):
+        work.publish(bills.message(body(account=message.step)))
+
+    app.on_queue("bills", **required_options)(deposit)
+    return app
+
+
+async def test_a_timer_runs_1200_steps_that_each_publish_a_message():
+    harness = Harness(billing(lambda: range(1200)))
+    assert await harness.run_timer("billing") == [Processed(None)] * 1200
+    assert [document["cents"] for document in await harness.documents("accounts")] == [5] * 1200
+
+
+async def test_a_timer_that_never_stops_yielding_ends_with_a_warning(monkeypatch, caplog):
+    monkeypatch.setattr("shared.transports.timer_run._ENOUGH_STEPS", 2)
+    monkeypatch.setattr("shared.transports.timer_run._MAX_STEPS_WITHOUT_DEADLINE", 3)
+    assert await Harness(billing(count)).run_timer("billing") == [Processed(None)] * 3
+    assert "billing: The run stopped after 3 occurrences." in caplog.text
+
+
+async def test_a_handler_that_publishes_to_itself_is_reported_as_a_cycle():
+    app, required_options = bank()
+    again = app.queue("again")
+
+    @app.on_queue("again", publishes=[again], **required_options)
+    async def repeat(message: dict, work):
+        work.publish(again.message(body(account=str(int(message["account"]) + 1))))
+
+    with pytest.raises(RuntimeError, match="Look for a cycle"):
+        await Harness(app).send("again", body(account="0"))
 
 
 async def pay(message: dict, work):

@@ -180,19 +180,6 @@ async def _no_fault() -> None:
     """Do nothing. In a list of faults to inject, this entry lets one store call succeed."""
 
 
-async def test_catch_up_processes_a_limited_number_of_the_oldest_occurrences(
-    runs: Runs, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(timer, "_MAX_OCCURRENCES", 2)
-
-    async def due(now: datetime) -> AsyncGenerator[Occurrence]:
-        for hours in range(9, 0, -1):
-            yield Occurrence("hourly", now - hours * HOUR)
-
-    assert await timer.catch_up(CatchUpConsumer(runs.consumer(), due)) == 2
-    assert await runs.done() == [NOON - 9 * HOUR, NOON - 8 * HOUR]
-
-
 async def test_an_early_run_without_a_monitor_processes_its_own_occurrence(runs: Runs) -> None:
     for seconds in (0.02, 3599.87, 7200.02):
         runs.clock.moment = NOON + timedelta(seconds=seconds)

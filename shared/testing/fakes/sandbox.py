@@ -31,6 +31,7 @@ from ...idempotency import (
     UnitOfWork,
     silent,
 )
+from ...idempotency.errors import RunTooLong
 from ...idempotency.outbox.origin import producers_trace
 from ...transports.http_answers import ERROR_REPORTER
 from ...transports.signatures import SIGNATURE_CLOCK
@@ -250,6 +251,8 @@ class Sandbox:
         match event:
             case Retrying():
                 invocation.retrying = True
+            case DeliveryEnded(error=RunTooLong()):
+                pass  # The run still succeeds.
             case DeliveryEnded(error=Exception() as error):
                 invocation.error = invocation.error or error
             case DeliveryEnded(outcome=outcome, delivery=delivery) if outcome:

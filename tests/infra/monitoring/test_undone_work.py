@@ -2,6 +2,7 @@
 
 import asyncio
 from collections import defaultdict
+from dataclasses import replace
 from unittest.mock import AsyncMock
 
 import azure.functions as func
@@ -65,6 +66,8 @@ CASES = dict(cells()) | {
     ("timer_due", "service_down"): "failing-messages",
     ("timer_due", "daily_run_fails"): "failing-messages",
     ("timer_due", "next_run_succeeds"): "none",
+    ("timer_steps", "daily_run_leaves_steps"): "failing-messages",
+    ("timer_steps", "next_run_finishes"): "none",
 }
 QUIET_OUTCOMES = {
     "refused": {"rejected"},
@@ -75,6 +78,7 @@ QUIET_OUTCOMES = {
     "heals_in_minutes": {"failed", "processed"},
     "identity_heals": {"failed", "processed"},
     "next_run_succeeds": {"processed"},
+    "next_run_finishes": {"failed", "processed"},
     "responds_404": {"failed"},
 }
 """What the deliveries of a case without an alert must have done, so that it is not quiet because it never ran."""
@@ -150,6 +154,9 @@ def load(app, recording):
             raise TransientFailure("Storage responded with 403.")
         return True
 
+    def with_short_timeout(_declaration, consumer):
+        return replace(consumer, invocation_limit=140) if consumer.name.startswith("timer_steps") else consumer
+
     connect_once(app)
     adapters = Adapters(
         store=store,
@@ -157,6 +164,7 @@ def load(app, recording):
         telemetry=recording.telemetry,
         clock=recording.clock,
         random=lambda: 1.0,
+        customize=with_short_timeout,
     )
     runtime = Runtime(app, {}, adapters)
     functions = map(function_of, [*builders_of(app), *functions_for(runtime)])

@@ -164,6 +164,24 @@ def timer_due(function):
     return lambda: _retrying(lambda _: function.invoke(TimerRequest()), 1 if "daily" in function.name else None)
 
 
+def timer_steps(function):
+    """Its 1,200 steps take two minutes. Unless it is daily, a second run follows at once."""
+    finished = []
+
+    async def due(_now):
+        for step in range(len(finished), 1200):
+            await asyncio.sleep(0.1)
+            yield Occurrence(function.name, START, str(step))
+            finished.append(step)
+
+    async def fire():
+        for _ in range(1 if "daily" in function.name else 2):
+            await function.invoke(TimerRequest())
+
+    function.consume(function.app.on_timer, "0 * * * * *", due=due)
+    return fire
+
+
 def webhook(function):
     is_signed = not function.name.endswith("wrong_signature")
     function.consume_messages(function.app.on_webhook, function.name, verify=lambda _: is_signed)

@@ -1,0 +1,136 @@
+"""Fits the occurrences of a timer's `due=` into one invocation, and reports what does not fit.
+
+At `functionTimeout` the host kills the worker, which leaves a running external call in doubt. The deadline of the
+handlers cannot prevent that, because it neither cancels a call nor applies to a duplicate. So before each step and
+each call, a run estimates from the earlier ones whether there is time for another.
+
+A run that has done 1,000 steps may return with work left, because that is how a long catch-up proceeds. Until then it
+uses all its time, and fails if that is not enough.
+"""
+
+import copy
+from collections.abc import Iterator
+from contextlib import contextmanager
+from enum import Enum, auto
+
+from ..idempotency import (
+    DeduplicationKey,
+    Delivery,
+    DeliveryEnded,
+    IdempotentConsumer,
+    Outcome,
+    TransientFailure,
+)
+from ..idempotency.errors import RunTooLong
+
+_ENOUGH_STEPS = 1_000
+_USABLE_SHARE = 0.8
+"""Further steps must be expected to end within this part of the time. The rest is for an unusually slow last one."""
+_USABLE_WITHOUT_DEADLINE = 30.0
+"""The seconds that replace that part if the function's timeout is unknown. It may be as short as a minute."""
+_MAX_STEPS = 100_000
+"""Ends a run whose `due=` never stops yielding, even if the function's timeout is turned off."""
+_MAX_STEPS_WITHOUT_DEADLINE = 10_000
+"""Ends such a run within seconds under `Harness`, whose clock does not advance."""
+
+
+class _Decision(Enum):
+    START = auto()
+    RETURN = auto()
+    FAIL = auto()
+
+
+class TimerRun[M]:
+    def __init__(self, consumer: IdempotentConsumer[M]) -> None:
+        self.done = 0
+        """The steps that have had an outcome, including duplicates."""
+        self._consumer = consumer
+        self._clock = consumer.clock
+        self._started = self._clock.monotonic()
+        # A hand-written consumer may lack this field, and then does not accept `started` either.
+        self._limit: float | None = getattr(consumer, "invocation_limit", None)
+        self._usable = _USABLE_SHARE * self._limit if self._limit else _USABLE_WITHOUT_DEADLINE
+        self._step_began: float | None = None
+        self._longest_step = 0.0
+        """The seconds from one occurrence to the next, which include the time that `due=` takes."""
+        self._longest_calls: dict[str, float] = {}
+        """The seconds of each effect's longest call."""
+
+        if self._limit and consumer.effects:
+            # A copy shares the consumer's state, which `dataclasses.replace` would build anew.
+            self._consumer = copy.copy(consumer)
+            object.__setattr__(self._consumer, "around_call", self._timing_call)
+
+    async def process(self, delivery: Delivery, patience: float) -> Outcome | None:
+        """Return the step's outcome, or None if the run must return without it. That has then been reported."""
+        self._note_step()
+        decision = self._decide()
+        if decision is not _Decision.START:
+            self._report_unstarted(delivery)
+            if decision is _Decision.FAIL:
+                raise self._too_long()
+            return None
+
+        options = {"started": self._started} if self._limit else {}
+        try:
+            outcome = await self._consumer.consume(delivery, patience=patience, **options)
+        except TransientFailure:
+            if self._limit and self.done >= _ENOUGH_STEPS and self._elapsed() >= self._usable:
+                return None  # The time ran out within this step.
+            raise
+
+        self.done += 1
+        return outcome
+
+    def _decide(self) -> _Decision:
+        """Decide whether the next step starts."""
+        if self.done < _ENOUGH_STEPS:
+            # Even if a whole step may not fit, this one may be quicker than the earlier ones.
+            quickest_effect = min(self._longest_calls.values(), default=0.0)
+            return _Decision.START if self._has_time_for(quickest_effect) else _Decision.FAIL
+
+        most_steps = _MAX_STEPS if self._limit else _MAX_STEPS_WITHOUT_DEADLINE
+        has_room = self.done < most_steps and self._elapsed() + self._longest_step < self._usable
+        return _Decision.START if has_room else _Decision.RETURN
+
+    def _has_time_for(self, seconds: float) -> bool:
+        return not self._limit or self._elapsed() + seconds < self._limit
+
+    def _elapsed(self) -> float:
+        return self._clock.monotonic() - self._started
+
+    def _note_step(self) -> None:
+        now = self._clock.monotonic()
+        if self._step_began is not None:
+            self._longest_step = max(self._longest_step, now - self._step_began)
+        self._step_began = now
+
+    @contextmanager
+    def _timing_call(self, effect: str) -> Iterator[None]:
+        """A step can make several calls, and work before them, so the check at its start is not enough."""
+        longest = self._longest_calls.get(effect, 0.0)
+        if not self._has_time_for(longest):
+            raise self._too_long()
+
+        began = self._clock.monotonic()
+        try:
+            yield
+        finally:
+            self._longest_calls[effect] = max(longest, self._clock.monotonic() - began)
+
+    def _too_long(self) -> RunTooLong:
+        more_time = "raise functionTimeout" if self._limit else "give the consumer an invocation_limit="
+        return RunTooLong(
+            f"The run stopped after {self.done:,} occurrences. The rest run only if due= yields them again. "
+            f"Let it skip processed ones and fire the timer more often, or {more_time}."
+        )
+
+    def _report_unstarted(self, delivery: Delivery) -> None:
+        """Report the step as failed, which `status` and the alert `failing-messages` read in the log."""
+        consumer = self._consumer
+        # By the key, a later run knows that it must log this step's success.
+        key = DeduplicationKey.of(consumer.name, delivery.source, consumer.identity(delivery))
+        ended = DeliveryEnded(
+            consumer=consumer.name, delivery=delivery, key=key.digest, outcome=None, error=self._too_long(), seconds=0
+        )
+        consumer.hook(ended)
