@@ -11,7 +11,7 @@ from dataclasses import replace
 import pytest
 from azure.servicebus import ServiceBusMessage
 
-from shared.idempotency import Holding, Line
+from shared.idempotency import Holding, Line, Versions
 from tests.operations.stuck_work.test_session_repair import (
     QUEUE,
     SESSION,
@@ -223,3 +223,18 @@ async def test_a_message_that_failed_unread_gets_the_advice_for_its_content(hote
     [letter] = (await hotel.cli.json("dead-letters", "list"))["messages"]
     assert letter["reason"] == "Failed"
     assert advice in (await next_step(hotel))["advice"]
+
+
+async def test_a_late_strict_version_0_is_given_up_and_the_next_version_is_applied(hotel):
+    declared = hotel.services.consumers[QUEUE]
+    versions = Versions(lambda delivery: int(delivery.message_id), entity=lambda _: "stay", strict=True)
+    hotel.services.consumers[QUEUE] = replace(declared, consumer=replace(declared.consumer, versions=versions))
+    async with working(hotel):
+        await send(hotel, *(ServiceBusMessage(booking("1"), message_id=version) for version in "102"))
+
+    [group] = (await hotel.cli.json("status", code=1))["groups"]
+    reading, giving_up, _ = choices(group["next_step"])
+    assert reading["arguments"][:2] == ["dead-letters", "show"]
+
+    await follow(hotel, giving_up["arguments"])
+    await assert_repaired(hotel, 2)
