@@ -3,7 +3,7 @@
 import asyncio
 import json
 import sys
-from contextlib import asynccontextmanager
+from contextlib import AsyncExitStack, asynccontextmanager
 from dataclasses import replace
 from datetime import timedelta
 
@@ -20,6 +20,7 @@ from shared.operations.stuck_work import session_repair
 from shared.operations.stuck_work.session_repair import Repair
 from shared.transports.cloud_events import deliveries_in
 from shared.transports.resubmission import as_first_sent
+from tests.support import previous_release
 from tests.support.hotel import booking
 from tests.support.terminal import WHY, choices, with_reason
 from tests.support.waiting import eventually
@@ -51,8 +52,8 @@ async def settle_next(consumer, receiver):
 
 
 @asynccontextmanager
-async def working(hotel, queue=QUEUE):
-    """Settle the messages of session 1."""
+async def working(hotel, queue=QUEUE, *, sessions=("1",), is_old=False):
+    """Settle the messages of these sessions."""
     consumer = hotel.services.consumers[queue].consumer
 
     async def work(receiver):
@@ -63,14 +64,20 @@ async def working(hotel, queue=QUEUE):
         counts = hotel.bus.statistics()["queues"][queue]
         return counts["active"] == counts["locked"] == 0
 
-    async with hotel.services.service_bus().get_queue_receiver(queue, session_id="1") as receiver:
-        task = asyncio.create_task(work(receiver))
+    async with AsyncExitStack() as stack:
+        if is_old:
+            stack.enter_context(previous_release.running())
+            consumer = replace(consumer, line=previous_release.PreviousLine(100))
+        bus = hotel.services.service_bus()
+        receivers = [await stack.enter_async_context(bus.get_queue_receiver(queue, session_id=id)) for id in sessions]
+        tasks = [asyncio.create_task(work(receiver)) for receiver in receivers]
         try:
             yield
             await eventually(is_idle, seconds=120)
         finally:
-            task.cancel()
-            await asyncio.gather(task, return_exceptions=True)
+            for task in tasks:
+                task.cancel()
+            await asyncio.gather(*tasks, return_exceptions=True)
 
 
 async def send(hotel, *messages, queue=QUEUE):

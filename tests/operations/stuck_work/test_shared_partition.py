@@ -1,10 +1,7 @@
 """Tests the commands and the console on sessions that share a partition, with the real SDKs."""
 
-import asyncio
 import html
 import json
-from contextlib import AsyncExitStack, asynccontextmanager
-from dataclasses import replace
 
 import pytest
 from azure.servicebus import ServiceBusMessage
@@ -13,51 +10,20 @@ from shared.idempotency import Processed
 from shared.idempotency.ordering.backlog import Address
 from shared.operations.stuck_work import session_repair
 from shared.operations.stuck_work.session_letters import SessionLetters
-from tests.operations.stuck_work.test_session_repair import STORES, fix, settle_next
-from tests.support import previous_release
+from tests.operations.stuck_work.test_session_repair import STORES, fix, working
 from tests.support.console import console  # noqa: F401
 from tests.support.hotel import booking
 from tests.support.terminal import WHY, choices, with_reason
-from tests.support.waiting import eventually
 
 APP = "tests.operations.stores_app:app"
 QUEUE, PARTITION = "table-stays", "table-stays:1"
-
-
-@asynccontextmanager
-async def working(hotel, *sessions, queue=QUEUE, is_old=False):
-    """Settle the messages of these sessions."""
-    consumer = hotel.services.consumers[queue].consumer
-
-    async def work(receiver):
-        while True:
-            await settle_next(consumer, receiver)
-
-    def is_idle():
-        counts = hotel.bus.statistics()["queues"][queue]
-        return counts["active"] == counts["locked"] == 0
-
-    async with AsyncExitStack() as stack:
-        if is_old:
-            stack.enter_context(previous_release.running())
-            consumer = replace(consumer, line=previous_release.PreviousLine(100))
-        bus = hotel.services.service_bus()
-        receivers = [await stack.enter_async_context(bus.get_queue_receiver(queue, session_id=id)) for id in sessions]
-        tasks = [asyncio.create_task(work(receiver)) for receiver in receivers]
-        try:
-            yield
-            await eventually(is_idle, seconds=120)
-        finally:
-            for task in tasks:
-                task.cancel()
-            await asyncio.gather(*tasks, return_exceptions=True)
 
 
 async def send(hotel, session, bodies, queue=QUEUE, *, is_old=False):
     """Send messages, which `bodies` has by their ids, and wait until they are settled."""
     messages = [ServiceBusMessage(body, message_id=id, session_id=session) for id, body in bodies.items()]
     async with (
-        working(hotel, session, queue=queue, is_old=is_old),
+        working(hotel, queue, sessions=[session], is_old=is_old),
         hotel.services.service_bus().get_queue_sender(queue) as sender,
     ):
         await sender.send_messages(messages)
@@ -80,7 +46,7 @@ async def names(hotel):
 
 async def repair(hotel, *arguments, sessions, **options):
     """Run `sessions repair` while the app works on `sessions`, and return its JSON."""
-    async with working(hotel, *sessions, **options):
+    async with working(hotel, sessions=sessions, **options):
         return json.loads((await hotel.cli("sessions", "repair", *arguments, *WHY, "--json")).out)
 
 
@@ -254,7 +220,7 @@ async def test_a_repair_stops_after_a_few_copies_beside_0_10_and_succeeds_after_
 
     again, unblocking = (step["arguments"] for step in choices(result["next_step"]))
     assert unblocking[:2] == ["sessions", "unblock"]
-    async with working(hotel, "a"):
+    async with working(hotel, sessions=["a"]):
         assert (await hotel.cli(*with_reason(again))).code == 0
     assert (await hotel.nights("1"), hotel.counts(QUEUE)) == (2, (0, 0))
 
@@ -265,7 +231,7 @@ async def test_resubmitting_follows_each_sessions_own_order(hotel):
     await fix(hotel)
     assert "waits for b0" in (await hotel.cli("dead-letters", "resubmit", "--message-id", "b1", *WHY)).out
 
-    async with working(hotel, "a", "b"):
+    async with working(hotel, sessions=["a", "b"]):
         await hotel.cli("dead-letters", "resubmit", "--consumer", QUEUE, *WHY)
     assert (await hotel.nights("1"), await names(hotel)) == (5, [])
 
