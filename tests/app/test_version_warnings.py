@@ -1,5 +1,6 @@
 """Tests the warnings of versions that drop work. Correct programs get none, and none fails a strict app."""
 
+from dataclasses import replace
 from datetime import UTC, datetime
 
 import pytest
@@ -88,6 +89,22 @@ async def test_one_snapshot_may_be_repeated_under_two_types(warnings, subjects, 
 
     harness = Harness(app)
     outcomes = [await harness.send("events", event(1)[1], subject=subject) for subject in ("Paid", "Confirmed")]
+    assert list(map(type, outcomes)) == [Processed, Stale]
+    assert_warned(warnings, None)
+
+
+async def test_a_copy_stays_quiet_after_the_consumer_has_gained_a_handler(warnings):
+    store = MemoryStore("/tenant")
+    outcomes = []
+    for subjects in (["Paid"], ["Paid", "Confirmed"]):
+        app, options = shop()
+        for subject in subjects:
+            app.on_queue("events", subject=subject, versions=STRICT, **options)(handle)
+
+        consumer = Runtime(app, {}, Adapters(store=lambda _: store)).consumers["events"].consumer
+        copy = replace(delivery(event(1)[1], message_id=f"m{len(subjects)}"), subject="Paid")
+        outcomes.append(await consumer.consume(copy))
+
     assert list(map(type, outcomes)) == [Processed, Stale]
     assert_warned(warnings, None)
 

@@ -48,11 +48,13 @@ class Billing:
     call_seconds: object = 0
     calls_per_step: int = 0
     call_deadline: float = 30
-    due_seconds: float = 0
+    due_seconds: object = 0
+    """The seconds that `due=` takes for each step, or a function of the run's number."""
     has_cursor: bool = True
     calls: Counter = field(default_factory=Counter)
     events: list = field(default_factory=list)
     processed: int = 0
+    runs: list = field(default_factory=list)
 
     def run(self, times=1):
         """Fire the timer every hour, until it finishes or has run so many times."""
@@ -61,7 +63,7 @@ class Billing:
     async def _run(self, times):
         clock = LoopClock()
         timer = CatchUpConsumer(self._consumer(clock), self._due)
-        runs = []
+        runs = self.runs = []
 
         while len(runs) < times and not (runs and runs[-1].ending == "finished"):
             began = clock.monotonic()
@@ -103,7 +105,7 @@ class Billing:
 
     async def _due(self, _now):
         for tenant in islice(count(), self.processed if self.has_cursor else 0, self.tenants):
-            await asyncio.sleep(self.due_seconds)
+            await asyncio.sleep(_seconds(self.due_seconds, len(self.runs)))
             yield Occurrence("billing", START, step=str(tenant))
 
     async def _bill(self, occurrence, work):
@@ -122,8 +124,8 @@ class Billing:
             self.processed += isinstance(event.outcome, Processed)
 
 
-def _seconds(given, tenant):
-    return given(tenant) if callable(given) else given
+def _seconds(given, number):
+    return given(number) if callable(given) else given
 
 
 def endings(runs):
@@ -203,6 +205,17 @@ def test_a_slow_effect_does_not_hold_back_a_quick_one():
     assert (run.ending, run.processed) == ("finished", 3)
 
 
+def test_a_step_starts_if_there_is_time_for_the_quickest_effect():
+    class Mailing(Billing):
+        async def _bill(self, occurrence, work):
+            if occurrence.step == "0":
+                await super()._bill(occurrence, work)
+            await work.effect("mail", lambda _key: asyncio.sleep(1))
+
+    [run] = Mailing(2, call_seconds=1000, calls_per_step=1, call_deadline=1200).run()
+    assert (run.ending, run.processed) == ("finished", 2)
+
+
 def test_steady_calls_of_minutes_end_before_the_timeout():
     runs = Billing(5, call_seconds=480, calls_per_step=1, call_deadline=600).run(times=2)
     assert [(run.ending, run.seconds < 1800) for run in runs] == [("failed", True), ("finished", True)]
@@ -210,7 +223,8 @@ def test_steady_calls_of_minutes_end_before_the_timeout():
 
 @pytest.mark.parametrize(("due_seconds", "ending"), [(0.1, "returned"), (1, "failed")])
 def test_duplicates_end_before_the_timeout(due_seconds, ending):
-    billing = Billing(4000, 300, due_seconds=due_seconds, has_cursor=False)
+    """The second run is half as fast, so it finds only duplicates."""
+    billing = Billing(4000, 300, due_seconds=lambda run: (run + 1) * due_seconds, has_cursor=False)
     runs = billing.run(times=2)
 
     assert endings(runs) == [ending] * 2
@@ -247,6 +261,11 @@ def slow_at_first(seconds):
 def test_up_to_1000_steps_that_fit_finish_in_one_run(billing):
     [run] = billing.run()
     assert (run.ending, run.processed) == ("finished", billing.tenants)
+
+
+def test_after_1000_steps_another_starts_only_if_the_slowest_would_fit():
+    [run] = Billing(1200, 300, work_seconds=lambda tenant: 0 if tenant else 150).run()
+    assert (run.ending, run.processed) == ("returned", 1000)
 
 
 def test_a_run_returns_if_the_time_runs_out_within_a_step_after_the_first_1000():

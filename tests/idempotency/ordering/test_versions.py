@@ -110,6 +110,13 @@ async def test_a_late_version_0_is_stale_if_gaps_are_allowed():
     assert kinds([await plain.consume(said(version)) for version in (1, 0)]) == [Processed, Stale]
 
 
+async def test_a_version_that_waits_in_vain_backs_off():
+    bench = Bench()
+    with pytest.raises(TransientFailure, match="Version 1 has not arrived"):
+        await setting(bench, strict=True).consume(said(2), patience=210)
+    assert 20 < bench.store.calls.count("read") < 100
+
+
 async def test_a_strict_counter_stays_small():
     bench = Bench()
     await setting(bench, strict=True).consume_all([said(version) for version in range(1, 201)])
