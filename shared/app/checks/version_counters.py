@@ -3,6 +3,7 @@
 from collections.abc import Iterable
 from itertools import combinations
 
+from ...idempotency import Versions
 from ...idempotency.diagnostics.mistakes import warn_once
 from ..declarations import ConsumerDeclaration
 from .partitioning import partition_fields
@@ -28,8 +29,10 @@ def _counters_of(consumer: ConsumerDeclaration) -> list[object]:
     counters: list[object] = []
     for handler in consumer.handlers:
         versions = handler.options.get("versions")
+        entity = versions.entity if isinstance(versions, Versions) else None
+
         # A field named `id` says nothing about the kind of entity, unless it also selects the partition.
-        if versions and (versions.entity != "id" or "id" in partition_fields(handler)):
+        if versions and (entity != "id" or "id" in partition_fields(handler)):
             counters.append((handler.container, handler.options.get("partition"), versions))
     return counters
 
