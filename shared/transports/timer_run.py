@@ -19,6 +19,7 @@ from ..idempotency import (
     DeliveryEnded,
     IdempotentConsumer,
     Outcome,
+    Processed,
     TransientFailure,
 )
 from ..idempotency.errors import RunTooLong
@@ -44,6 +45,7 @@ class TimerRun[M]:
     def __init__(self, consumer: IdempotentConsumer[M]) -> None:
         self.done = 0
         """The steps that have had an outcome, including duplicates."""
+        self._processed = 0
         self._consumer = consumer
         self._clock = consumer.clock
         self._started = self._clock.monotonic()
@@ -51,6 +53,7 @@ class TimerRun[M]:
         self._limit: float | None = getattr(consumer, "invocation_limit", None)
         self._usable = _USABLE_SHARE * self._limit if self._limit else _USABLE_WITHOUT_DEADLINE
         self._step_began: float | None = None
+        self._step_should_fit = False
         self._longest_step = 0.0
         """The seconds from one occurrence to the next, which include the time that `due=` takes."""
         self._longest_calls: dict[str, float] = {}
@@ -80,6 +83,7 @@ class TimerRun[M]:
             raise
 
         self.done += 1
+        self._processed += isinstance(outcome, Processed)
         return outcome
 
     def _decide(self) -> _Decision:
@@ -105,11 +109,14 @@ class TimerRun[M]:
             self._longest_step = max(self._longest_step, now - self._step_began)
         self._step_began = now
 
+        # The first step is no measure, because an earlier run may have made some of its calls.
+        self._step_should_fit = self._processed > 1 and self._has_time_for(self._longest_step)
+
     @contextmanager
     def _timing_call(self, effect: str) -> Iterator[None]:
-        """A step can make several calls, and work before them, so the check at its start is not enough."""
+        """Measure a call. In a step that may not fit, refuse the call if it could outlast the invocation."""
         longest = self._longest_calls.get(effect, 0.0)
-        if not self._has_time_for(longest):
+        if not (self._step_should_fit or self._has_time_for(longest)):
             raise self._too_long()
 
         began = self._clock.monotonic()

@@ -6,7 +6,7 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from datetime import timedelta
 from functools import partial
-from itertools import count, islice
+from itertools import count, cycle, islice
 from math import inf
 
 import pytest
@@ -203,6 +203,12 @@ def test_a_slow_effect_does_not_hold_back_a_quick_one():
 
     [run] = Mailing(3, call_seconds=500, calls_per_step=1, call_deadline=600).run()
     assert (run.ending, run.processed) == ("finished", 3)
+
+
+def test_steady_steps_with_a_slow_and_a_quick_call_finish_if_they_fit():
+    seconds = cycle([26, 1])
+    [run] = Billing(10, 300, call_seconds=lambda _: next(seconds), calls_per_step=2).run()
+    assert (run.ending, run.processed) == ("finished", 10)
 
 
 def test_a_step_starts_if_there_is_time_for_the_quickest_effect():
