@@ -131,6 +131,14 @@ class ConsumerDeclaration:
         return str(self.options.get("renamed_from", self.source))
 
     @property
+    def key_entity(self) -> tuple[str, str]:
+        """The source and the group that the keys name. A subscription's earlier name shows only in `name=`."""
+        source = self.key_source
+        if self.trigger is Trigger.SUBSCRIPTION and self.name.startswith(f"{source}/"):
+            return source, self.name.removeprefix(f"{source}/")
+        return source, self.group
+
+    @property
     def publishes(self) -> Sequence[Destination]:
         return tuple(self.options.get("publishes", ()))
 

@@ -1,7 +1,7 @@
 """Warns about settings in topology.json that make Service Bus drop messages before the app sees them."""
 
 import json
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 
 from ...app.declarations import ConsumerDeclaration, Declarations
 from ...app.infrastructure.guarantees import shared_ids
@@ -13,9 +13,14 @@ from .key_changes import KeyComparison
 from .key_records import TYPES, TYPES_FROM, KeyRecord
 
 
-def drop_warnings(declarations: Declarations, keys: KeyComparison) -> Iterator[str]:
+def drop_warnings(declarations: Declarations, keys: KeyComparison, moved: Collection[str]) -> Iterator[str]:
+    """`moved` names the consumers that get a new source, which does not change their key records."""
     consumers = declarations.consumers
-    changed = [consumers[name] for name in consumers if keys.recorded.get(name, {}) != keys.current.get(name)]
+    changed = [
+        consumer
+        for name, consumer in consumers.items()
+        if name in moved or keys.recorded.get(name, {}) != keys.current.get(name)
+    ]
     yield from (f"{each.subject}. {each.detail}" for each in shared_ids(declarations.topology, *changed))
 
     for name, consumer in consumers.items():
