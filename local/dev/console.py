@@ -7,10 +7,10 @@ import tempfile
 from contextlib import ExitStack
 from typing import Self
 
+from ..stack.app_import import HELPER_ENVIRONMENT
 from ..stack.part import Command, Part
 from .forwarding import Destination
 from .plan import Options
-from .processes import HELPER_ENVIRONMENT
 
 _VARIABLE = "IDEMPOTENT_CONSUMERS_DEV_CONSOLE"
 """Hands the secrets to a console process. Other users cannot read a process's environment."""

@@ -24,6 +24,8 @@ class Plan:
     """What the consumers read. `send` reports the outcomes of messages to these."""
     functions: Mapping[str, Sequence[Mapping[str, Any]]] = field(default_factory=dict)
     """The bindings of each plain function, which is one that was declared with the SDK's own decorators."""
+    set_at_import: Mapping[str, str] = field(default_factory=dict, repr=False)
+    """The environment variables that the app's import has set, as `load_dotenv` does. They can be secrets."""
     console: bool = True
     """False if the app has only plain functions, about which the console has nothing to show."""
 

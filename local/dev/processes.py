@@ -5,10 +5,6 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 
 from ..stack import PartFailed
-from ..stack.part import LOG_ENVIRONMENT
-
-HELPER_ENVIRONMENT = {**LOG_ENVIRONMENT, "PYTHONBREAKPOINT": "0"}
-"""For the commands that import the app beside the worker. Only the worker may stop at a breakpoint."""
 
 
 async def output_of(

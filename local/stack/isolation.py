@@ -30,5 +30,10 @@ def connection_of(name: str) -> str:
     return path.partition("__")[0].removeprefix("azurewebjobs")
 
 
+def is_local(value: str) -> bool:
+    """Whether a connection string or an address leads to this machine."""
+    return bool(_LOOPBACK.search(f"://{value}")) or "usedevelopmentstorage=true" in value.lower()
+
+
 def _is_remote(name: str, value: str) -> bool:
     return bool(_KEYLESS_NAME.search(name) or _CONNECTION_VALUE.search(value)) and not _LOOPBACK.search(value)

@@ -1,7 +1,7 @@
 """Starts every part, waits until each answers, knows where things are, stops them all."""
 
 import asyncio
-from collections.abc import AsyncGenerator, Callable, Mapping, Sequence
+from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
 from dataclasses import dataclass
 from pathlib import Path
@@ -119,18 +119,21 @@ class Stack:
         logs: Path = LOGS,
         told: Callable[[str], None] = lambda _: None,
         own_settings: Mapping[str, str] | None = None,
+        before_host: Callable[[Services], Awaitable[None]] | None = None,
     ) -> AsyncGenerator["Stack"]:
         """Run the stack for the length of the block. Raises PartFailed or ControlFailed when a part does not start.
 
         `settings` are app settings, laid over those that lead to the services; `logs` is where the parts' output goes;
         `told` is given each part's name once it listens. The app's local.settings.json is not read; of `own_settings`
-        the app gets all but connections.
+        the app gets all but connections. `before_host` runs once the services listen, and can stop the start.
         """
         async with AsyncExitStack() as exits:
             session = await exits.enter_async_context(aiohttp.ClientSession())
             launcher = Launcher(exits, session, logs, told)
             services = await _start_services(launcher, ports, topology, azurite=azurite, monitor=monitor)
             exits.push_async_callback(_stop_together, tuple(launcher.parts))  # after the host, which still uses them
+            if before_host:
+                await before_host(services)
             functions = None
             if host:
                 app_settings = isolated(own_settings or {}, {**services.settings(), **(settings or {})})

@@ -1,6 +1,7 @@
 """Prints the Azure resources, settings and consumers of the app in the current folder, as JSON.
 
-The `dev` command runs this module in a new process after each change to the app.
+The `dev` command runs this module in a new process after each change to the app. `make up`, `make services` and
+`make func` run it once.
 """
 
 import json
@@ -21,6 +22,7 @@ from ..app.wiring.discovery import connect_once, unseen_trigger_warnings
 from ..operations.errors import InvalidRequest
 from ..operations.project.clone import is_clone
 from ..operations.project.key_changes import compare_keys
+from ..operations.project.renamed_sources import with_copies
 from .dev_functions import declaring, plain_function_plan
 from .invocation import Invocation
 from .main import reduce_garbage_collection
@@ -86,8 +88,11 @@ def _plan(loaded: object, program: str) -> dict[str, Any]:
     if declarations.topology.queues or declarations.topology.topics:  # `status` also reads those without a consumer.
         needed |= {Service.SERVICE_BUS}
     services = [service.name.lower() for service in needed]
+
+    # A renamed queue is created as soon as the code is saved, and cannot be changed when `topology` adds its entry.
+    provisioned, _ = with_copies(declarations, declarations.configured.to_json() if declarations.configured else {})
     return {
-        "topology": resolved_topology(declarations, os.environ).to_json(),
+        "topology": resolved_topology(provisioned, os.environ).to_json(),
         "connections": {service: getattr(declarations.connections, service) for service in services},
         "consumers": [
             f"{each.function_name}: {each.trigger.replace('_', ' ')} {each.source} {each.group}".strip()
@@ -107,11 +112,15 @@ def _plan(loaded: object, program: str) -> dict[str, Any]:
 if __name__ == "__main__":
     reduce_garbage_collection()
     program, *options = sys.argv[1:]
+    before_import = dict(os.environ)
+    plan: dict[str, Any] = {}
     try:
         with redirect_stdout(sys.stderr):  # the app may print on import
             plan = _plan_for_core_tools(program) if "--no-host" in options else _plan(_load_app(), program)
-        json.dump(plan, sys.stdout)
     except (InvalidRequest, DeclarationError) as error:
         sys.exit(str(error))
     except SettingsError as error:
         sys.exit(f'{error} Set app settings under "Values" in local.settings.json.')
+    finally:
+        plan["set_at_import"] = dict(os.environ.items() - before_import.items())
+        sys.stdout.write(f"\n{json.dumps(plan)}")  # A child process of the app may have written before this line.
