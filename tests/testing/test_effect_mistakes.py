@@ -9,6 +9,8 @@ import pytest
 from idempotent_consumers import Effect, Processed, Refused
 from idempotent_consumers.testing import Harness, LikelyMistakeWarning, verify
 
+from shared.idempotency.diagnostics.code_locations import place_of
+
 from .apps import body, queue_app
 
 EFFECTS = [Effect(name="pay"), Effect(name="notify")]
@@ -110,8 +112,17 @@ async def test_a_missing_await_is_reported_instead_of_rejecting_the_message(harn
         if work.get("seat"):
             raise Refused("Taken.")
 
-    with pytest.raises(RuntimeError, match=r"never awaited work.get"):
+    with pytest.raises(RuntimeError, match=r"never awaited work.get") as raised:
         await harness_of(handler).send("in", body())
+    assert ".handler, line" in place_of(raised.value)
+
+
+async def test_deleting_a_document_instead_of_its_id_names_the_remedy(harness_of):
+    async def handler(message: dict, work):
+        work.delete({"id": "seat"})
+
+    outcome = await harness_of(handler).send("in", body())
+    assert "not dict. Pass the document's id" in outcome.description
 
 
 @pytest.mark.parametrize("looks", [True, False])

@@ -20,18 +20,19 @@ class Awaits:
         self._calls.append((method, call))
         return call
 
-    async def check(self, *, rejected: bool = False) -> None:
+    async def check(self, rejection: Exception | None = None) -> None:
         """Raise `RuntimeError` for a call that never started.
 
-        A handler that rejects its message may leave `work.effect` calls unstarted.
+        A handler that raised a `rejection` may leave `work.effect` calls unstarted. The error gets the rejection's
+        traceback, which has the handler's line.
         """
         calls = self._calls
         self._calls = []
 
-        left = [(method, call) for method, call in calls if _is_new(call) and not (rejected and method == "effect")]
+        left = [(method, call) for method, call in calls if _is_new(call) and not (rejection and method == "effect")]
         remedy = await _close_forgotten(left) if left else None
         if remedy:
-            raise RuntimeError(remedy)
+            raise RuntimeError(remedy).with_traceback(rejection.__traceback__ if rejection else None)
 
     async def explain(self, error: Exception) -> None:
         """If a call never started, add the remedy to an error that its coroutine may have caused."""
