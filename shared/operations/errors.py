@@ -49,6 +49,8 @@ class Gaps:
         self.errors: list[InvalidRequest | ServiceUnavailable] = []
         self.notes: list[str] = []
         """Reasons other than errors: a search limit was reached, or an optional data source was not read."""
+        self.warnings: list[str] = []
+        """The harm that a change may do, such as having a copy dropped."""
         self.is_search_partial = False
         """Whether a search of failed messages stopped at its limit, so that it cannot rule one out."""
 
@@ -64,6 +66,10 @@ class Gaps:
     def note(self, text: str) -> None:
         if text not in self.notes:
             self.notes.append(text)
+
+    def warn(self, text: str) -> None:
+        if text not in self.warnings:
+            self.warnings.append(text)
 
     def note_partial_search(self, text: str) -> None:
         self.is_search_partial = True

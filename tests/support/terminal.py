@@ -4,14 +4,17 @@ import asyncio
 import json
 import os
 import runpy
+import subprocess
 import sys
 from collections.abc import Mapping
-from contextlib import nullcontext, redirect_stderr, redirect_stdout
+from contextlib import nullcontext, redirect_stderr, redirect_stdout, suppress
 from dataclasses import dataclass
 from io import BytesIO, StringIO, TextIOWrapper
 from pathlib import Path
 from typing import Any
 from unittest.mock import patch
+
+import pytest
 
 from shared.cli.invocation import Invocation
 from shared.cli.main import main
@@ -80,6 +83,33 @@ def run_in(folder: Path, *arguments: object, stdin: str = "", module: str = "sha
         except SystemExit as ended:
             code = ended.code
     return Run(code, out.getvalue(), err.getvalue())
+
+
+async def at_terminal(folder: Path, *arguments: object, answers: str = "") -> Run:
+    """Run a command in a process whose input and output are a pseudo-terminal, on which `answers` have been typed.
+
+    The terminal has one stream, so `out` has everything. A question without an answer is declined.
+    """
+    outside, inside = pytest.importorskip("pty").openpty()
+    environment = {name: value for name, value in os.environ.items() if name != "CI"}
+    environment |= {"PYTHONPATH": str(Path(__file__).parents[2]), "OPS_COLUMNS": "1000"}
+    command = [sys.executable, "-m", "shared.cli", *map(str, arguments)]
+
+    def communicate() -> Run:
+        os.write(outside, "".join(f"{answer}\n" for answer in f"{answers}nn").encode())
+        streams = {"stdin": inside, "stdout": inside, "stderr": inside}
+        with subprocess.Popen(command, cwd=folder, env=environment, **streams) as process:  # noqa: S603
+            os.close(inside)
+            output = b""
+            with suppress(OSError):  # Linux reports the end of a terminal's output as an error.
+                while chunk := os.read(outside, 4096):
+                    output += chunk
+        return Run(process.returncode, output.decode(), "")
+
+    try:
+        return await asyncio.to_thread(communicate)
+    finally:
+        os.close(outside)
 
 
 async def side_by_side(operators) -> list[list[int]]:

@@ -180,6 +180,10 @@ class SessionDocuments:
         for document in self:
             document.passed_over = [entry for entry in document.passed_over if not is_forgotten(entry)]
 
+    async def drops(self, message: Entry, delivery: Delivery) -> bool:
+        """Whether the message is stale because an operator has given it up. One that is awaited again is not."""
+        return self.is_given_up(message, delivery) and not await self.find(message, delivery)
+
     def is_given_up(self, message: Entry, delivery: Delivery) -> bool:
         """Whether this is a copy of a given-up message. What the producer sends later is new, even with the same id."""
         given_up = [entry for document in self for entry in document.passed_over if _GIVEN_UP_AT in entry]

@@ -4,19 +4,16 @@ import difflib
 import hashlib
 import re
 from collections.abc import Callable, Mapping
-from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from typing import Any
 
 from ...app import Declared
 from ...idempotency import Delivery, IdempotentConsumer, Property
-from ...idempotency.identity.identification import partition_of
-from ...idempotency.markers.marker import Marker
 from ...transports.cloud_events import deliveries_in, in_binary
 from ...transports.event_format import PREFIXES
 from ...transports.resubmission import LEGACY
 from ..errors import InvalidRequest
-from .identification import deliveries_of, key_of, marker_id_of, reads_of, trusts_original_id
+from .identification import deliveries_of, reads_of, trusts_original_id
 
 _MAX_DIFF_LINES = 5_000
 """The maximum number of lines to compare from each message body, because computing a diff takes quadratic time."""
@@ -88,21 +85,6 @@ class Edit:
             kept = {name: value for name, value in message.properties.items() if name not in LEGACY.values()}
             message = replace(message, properties=kept)
         return replace(message, message_id=self.new_id, position_enqueued_at=None)
-
-
-async def processed_before_edit(declared: Declared, original: Delivery) -> Marker | None:
-    """Return the marker that the message has under its unedited key, if any. Raises `TransientFailure`."""
-    consumer = declared.consumer
-    if not isinstance(consumer, IdempotentConsumer):
-        return None
-    for delivery in deliveries_of(declared, original):
-        key, id = key_of(consumer, delivery), marker_id_of(consumer, delivery)
-        partition = partition_of(consumer, delivery)
-        document = await consumer.store.read(partition, id) if partition and id else None
-        with suppress(KeyError, TypeError, ValueError):
-            if document and key and (marker := Marker.from_json(document.whole["marker"])).key == key.digest:
-                return marker
-    return None
 
 
 def identity_options(declared: Declared, message: Delivery) -> tuple[str, ...]:

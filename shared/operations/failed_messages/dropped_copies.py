@@ -1,0 +1,101 @@
+"""Foresees that Service Bus or the app may drop a copy, by which time its original has been removed.
+
+Such a copy is still sent. Skipping it would stop correct scripts, and `status` would keep advising the same command.
+No subscription's rule is evaluated, and no version counter is read.
+"""
+
+import re
+from collections.abc import Collection
+from dataclasses import asdict
+from typing import Any
+
+from ...app import Declared
+from ...app.infrastructure.topology import Rule, Topology
+from ...idempotency import Delivery
+from ...transports.service_bus import SubscriptionConsumer
+from ..environment.services import Services, is_missing_entity
+from ..errors import Gaps, InvalidRequest
+from .dead_letters import DeadLetters
+from .identification import entity_of
+from .redelivery import Copy
+
+KEPT = "The audit trail keeps the original."
+
+
+def risk_from_rules(topology: Topology, declared: Declared, copy: Copy) -> str:
+    """Name the values that the subscription's rules read, and that differ in the copy."""
+    rules = _rules_of(topology, declared)
+    if not rules:
+        return ""
+
+    before = _editable_values(copy.original.delivery)
+    after = _editable_values(copy.delivery)
+    edited = [name for name in before | after if before.get(name) != after.get(name)]
+
+    filters = " ".join(map(_filter_of, rules))
+    changed = ["sys.MessageId", *edited]
+    read = [name for name in changed if re.search(rf"(?<!\w){re.escape(name)}(?!\w)", filters, re.IGNORECASE)]
+    if not read:
+        return ""
+    names = ", ".join(read)
+    return f"The copy differs in {names}, which the subscription's rules read, so Service Bus may drop it. {KEPT}"
+
+
+def note_versions(declared: Declared | None, gaps: Gaps) -> None:
+    """This is no warning, because the app has asked for stale messages to be dropped."""
+    if declared and getattr(declared.consumer, "versions", None):
+        gaps.note(f"{declared.consumer.name} drops a copy as stale if it has already applied a newer version.")
+
+
+async def check_successor(services: Services, successor: Declared, gaps: Gaps) -> None:
+    """Say where the copies go, which the name of a renamed consumer hides.
+
+    Raises `InvalidRequest` if the successor's subscription does not exist, because its topic would accept the copies.
+    """
+    if isinstance(successor, SubscriptionConsumer):
+        await _require_subscription(services, successor, gaps)
+        gaps.note("Service Bus drops a copy that the successor's rules do not select.")
+
+    entity = entity_of(successor)
+    if entity:
+        gaps.note(f"Copies go to {entity}. They wait there if the deployed app does not read it yet.")
+
+
+async def _require_subscription(services: Services, successor: SubscriptionConsumer[Any], gaps: Gaps) -> None:
+    path = f"{successor.topic}/{successor.subscription}"
+    try:
+        await DeadLetters(services).probe(successor.consumer.name)
+    except InvalidRequest as error:
+        if is_missing_entity(error):
+            problem = f"Nothing was changed, because the subscription {path} was not found. Provision it first."
+            raise InvalidRequest(f"{problem} {error}") from error
+        gaps.warn(f"Service Bus drops the copies unless {path} exists, which could not be checked. {error}")
+
+
+def _rules_of(topology: Topology, declared: Declared) -> Collection[Rule]:
+    if not isinstance(declared, SubscriptionConsumer):
+        return ()
+    topic = topology.topics.get(declared.topic)
+    subscription = topic.subscriptions.get(declared.subscription) if topic else None
+    return subscription.rules.values() if subscription else ()
+
+
+def _editable_values(message: Delivery) -> dict[str, object]:
+    """The keys are the names that a SQL filter uses."""
+    return {
+        "sys.Label": message.subject,
+        "sys.ContentType": message.content_type,
+        "sys.SessionId": message.session_id,
+        "sys.PartitionKey": message.partition_key,
+        **message.properties,
+    }
+
+
+def _filter_of(rule: Rule) -> str:
+    """Return the rule's SQL or, for a correlation filter, the names that it reads."""
+    if rule.correlation_filter is None:
+        return rule.sql_expression or ""
+    fields = asdict(rule.correlation_filter)
+    properties = fields.pop("properties") or {}
+    system = [f"sys.{name.replace('_', '')}" for name, value in fields.items() if value]
+    return " ".join([*system, *properties])

@@ -1,0 +1,84 @@
+"""Foresees that a copy repeats external calls, because it no longer has the marker that records them.
+
+An edit can change a message's id or partition, and a successor has keys of its own.
+"""
+
+from collections.abc import Iterable, Sequence
+from contextlib import suppress
+from dataclasses import replace
+from itertools import batched
+from typing import Any
+
+from ...app import Declared
+from ...idempotency import Delivery, Document, IdempotentConsumer, Marker, Place
+from ...idempotency.identity.identification import partition_of
+from ...idempotency.storage.store import MAX_DOCUMENTS_PER_READ, read_across
+from ..text import first_names
+from .identification import deliveries_of, key_of, marker_id_of
+from .model import OpenMessage
+
+_CALLS_SHOWN = 10
+
+
+def risk_of_repeating(markers: Iterable[Marker]) -> str:
+    """Name the calls that may have happened, and that neither a commit nor an operator has accounted for."""
+    claimed = [marker for marker in markers if marker.claim and not marker.claim.closed]
+    calls = [name for marker in claimed for name, record in marker.effects.items() if record.must_be_accounted_for]
+    if not calls:
+        return ""
+    return (
+        f"Under another id, partition or consumer, these calls are made again: {first_names(calls, _CALLS_SHOWN)}. "
+        "`effects list` shows the earlier ones, which you may have to reverse."
+    )
+
+
+async def markers_left_behind(declared: Declared, copies: Sequence[tuple[OpenMessage, Delivery]]) -> list[list[Marker]]:
+    """For each original and its copy, return the markers that only the original has. Raises `TransientFailure`."""
+    consumer = declared.consumer
+    if not isinstance(consumer, IdempotentConsumer):
+        return [[] for _ in copies]
+
+    left = [_places_left_behind(declared, consumer, original, copy) for original, copy in copies]
+    documents: dict[Place, Document] = {}
+    for places in batched(sorted({place for keys in left for place in keys}), MAX_DOCUMENTS_PER_READ):
+        documents |= await read_across(consumer.store, places)
+
+    def markers_with(keys: dict[Place, str]) -> list[Marker]:
+        found = (_marker_with(key, documents[place]) for place, key in keys.items() if place in documents)
+        return list(filter(None, found))
+
+    return list(map(markers_with, left))
+
+
+def _places_left_behind(
+    declared: Declared, consumer: IdempotentConsumer[Any], original: OpenMessage, copy: Delivery
+) -> dict[Place, str]:
+    """A removed consumer's marker is found only if it had its successor's container, identity and partition."""
+    failed = original.failed
+    is_same_consumer = consumer.name in (failed.consumer, failed.successor)
+    earlier = consumer if is_same_consumer else replace(consumer, name=failed.consumer.lstrip("/"))
+    before = _keys_by_place(earlier, deliveries_of(declared, original.delivery))
+    after = _keys_by_place(consumer, deliveries_of(declared, copy))
+    if after.keys() <= before.keys():  # Removing an event from a batch repeats nothing.
+        return {}
+    return {place: key for place, key in before.items() if place not in after}
+
+
+def _keys_by_place(consumer: IdempotentConsumer[Any], deliveries: Sequence[Delivery]) -> dict[Place, str]:
+    keys = {}
+    for delivery in deliveries:
+        partition = partition_of(consumer, delivery)
+        id = marker_id_of(consumer, delivery)
+        key = key_of(consumer, delivery)
+        if partition and id and key:
+            keys[partition, id] = key.digest
+    return keys
+
+
+def _marker_with(key: str, document: Document) -> Marker | None:
+    """An entity that serves as a marker can hold that of another message, or none."""
+    with suppress(KeyError, TypeError, ValueError):
+        marker = Marker.from_json(document.whole["marker"])
+        if marker.key == key:
+            return marker
+    return None

@@ -1,0 +1,394 @@
+"""A repair says before it acts that a copy may be dropped, or that a call is made again."""
+
+import asyncio
+import base64
+import html
+import json
+import os
+from contextlib import suppress
+from dataclasses import dataclass, field, replace
+
+import azure.functions as func
+import pytest
+from azure.servicebus import ServiceBusMessage
+from azure.storage.queue.aio import QueueServiceClient
+
+from local.event_hubs import EventHubs
+from local.service_bus import ServiceBus
+from shared.app.once.messages import key_of, to_park
+from shared.idempotency import Delivery, Reason
+from shared.operations.audit.trail import Audit, find_actions
+from shared.operations.environment.services import Services
+from shared.operations.environment.target import DEV_SETTINGS, Target
+from shared.operations.stuck_work import effects, session_repair
+from shared.parking.storage_account import API_VERSION
+from shared.transports.parking import ParkedEvent, Position
+from tests.operations.environment.test_exported_connections import clean_shell, select_azd_environment, write_settings  # noqa: F401
+from tests.operations.risks_app import Crash, app, print_label
+from tests.operations.stuck_work.test_session_repair import batch_of, send, working
+from tests.support.console import console_for, value_of
+from tests.support.hotel import booking
+from tests.support.hotel_failures import leases_ended  # noqa: F401
+from tests.support.terminal import WHY, at_terminal
+
+APP = "tests.operations.risks_app:app"
+CHARGED = booking("1", fault="Unaccounted")
+"""Its handler charges a card, and then refuses the message."""
+REFUSED = booking("1", fault="Refused")
+STORAGE = "AzureWebJobsStorage"
+AGAIN = "these calls are made again: charge"
+
+
+@dataclass
+class Repair:
+    """A command, which the console offers too."""
+
+    section: str
+    name: str
+    options: dict = field(default_factory=dict)
+    """By the names of the console's fields."""
+
+    @property
+    def action(self):
+        return "repair" if self.section == "sessions" else "resubmit"
+
+    def words(self, folder):
+        words = [self.section, self.action, self.name]
+        for name, value in self.options.items():
+            if name == "body":
+                (folder / "body").write_bytes(value)
+            option = {"properties": "property", "beyond": "beyond-retention"}.get(name, name.replace("_", "-"))
+            words += [f"--{option}", *{"body": [folder / "body"], "beyond": []}.get(name, [value])]
+        return words + (["--consumer", self.name.rpartition(":")[0]] if "to" in self.options else [])
+
+    def form(self):
+        body = {"body": self.options["body"].decode(), "digest": "other"} if "body" in self.options else {}
+        return {"name": self.name, **self.options, **body}
+
+
+async def dead_letter(hotel, entity, body=REFUSED, reason="Refused", **fields):
+    """Put a message into a dead-letter queue, without its consumer, and return its name."""
+    bus = hotel.services.service_bus()
+    topic, _, subscription = entity.partition("/")
+    session = {"session_id": fields["session_id"]} if "session_id" in fields else {}
+    if subscription:
+        sender, receiver = bus.get_topic_sender(topic), bus.get_subscription_receiver(topic, subscription, **session)
+    else:
+        sender, receiver = bus.get_queue_sender(entity), bus.get_queue_receiver(entity, **session)
+    async with sender, receiver:
+        await sender.send_messages(ServiceBusMessage(body, **{"message_id": "m", **fields}))
+        [message] = await receiver.receive_messages(1, 30)
+        await receiver.dead_letter_message(message, reason, "No.")
+    return f"{entity}:{message.sequence_number}"
+
+
+def charged(sent=CHARGED, *, is_closed=False, **options):
+    async def arrange(hotel):
+        await hotel.deliver(sent, "m")
+        if is_closed:
+            await effects.close(hotel.services, "m", Audit(hotel.services, "operator", "Refunded."))
+        return Repair("dead-letters", await dead_letter(hotel, "bookings", sent), options)
+
+    return arrange
+
+
+async def charged_by_a_removed_consumer(hotel):
+    consumer = hotel.services.consumers["bookings"].consumer
+    await replace(consumer, name="retired").consume(Delivery(source="retired", message_id="m", body=CHARGED))
+    return Repair("dead-letters", await dead_letter(hotel, "retired", CHARGED), {"to": "bookings"})
+
+
+async def park(hotel, event):
+    await hotel.services.runtime.parking.park(event)
+    [parked] = (await hotel.cli.json("parked", "list"))["messages"]
+    return parked["name"]
+
+
+async def charged_event(hotel):
+    delivery = Delivery(source="doors", message_id="m", body=CHARGED)
+    await hotel.services.consumers["doors"].consumer.consume(delivery)
+    position = Position(hub="doors", partition="0", sequence_number=0)
+    event = ParkedEvent(
+        consumer="doors", position=position, delivery=delivery, reason=Reason.REFUSED, description="No."
+    )
+    return Repair("parked", await park(hotel, event), {"body": booking("2")})
+
+
+async def charged_webhook(hotel):
+    await hotel.deliver(CHARGED, "m", "portal", source="/portal", meaning=("booked", ""))
+    return Repair("parked", await hotel.park(CHARGED, "m"), {"body": booking("2")})
+
+
+async def older_webhook(hotel):
+    return Repair("parked", await hotel.park(booking("1"), "m", "rates"))
+
+
+async def run_once(body):
+    message = func.QueueMessage(id="m", body=body)
+    with suppress(Crash):
+        await asyncio.to_thread(print_label, message)
+    return message
+
+
+async def crashed_once_function(hotel):
+    message = await run_once(REFUSED)
+    key = key_of(app.declarations.once["label"].declaration, message)
+    event = to_park("label", key, message)(reason=Reason.FINGERPRINT_MISMATCH, description="Other content.")
+    return Repair("parked", await park(hotel, event), {"body": booking("2")})
+
+
+def poisoned(queue, **options):
+    async def arrange(hotel):
+        await run_once(booking("1"))
+        async with QueueServiceClient.from_connection_string(os.environ[STORAGE], api_version=API_VERSION) as queues:
+            sent = await queues.get_queue_client(queue).send_message(base64.b64encode(booking("1")).decode())
+        await asyncio.sleep(1.1)  # A command leaves the messages of the second in which it starts.
+        return Repair("dead-letters", f"{queue}:{sent.id}", options)
+
+    return arrange
+
+
+async def block(hotel, *messages, queue="stays"):
+    async with working(hotel, queue):
+        await send(hotel, *messages, queue=queue)
+    return Repair("sessions", f"{queue}:1")
+
+
+def given_up(**options):
+    async def arrange(hotel):
+        await hotel.deliver(REFUSED, "m", "stays", session_id="1")
+        await hotel.cli.json("sessions", "repair", "stays:1", "--without", "m", *WHY)
+        name = await dead_letter(hotel, "stays", reason="TTLExpiredException", session_id="1")
+        return Repair("dead-letters", name, options)
+
+    return arrange
+
+
+def given_up_in_a_batch(section):
+    """The other event has been processed or, for a repair of the session, is still awaited."""
+
+    async def arrange(hotel):
+        events = [("e0", {"room": "1", "fault": "Refused"}), ("e1", {"room": "1"})]
+        await block(hotel, batch_of(**dict(events if section == "sessions" else reversed(events))))
+        await hotel.cli("sessions", "repair", "stays:1", "--without", "e0", *WHY)
+        return Repair(section, "stays:1")
+
+    return arrange
+
+
+async def given_up_and_awaited_again(hotel):
+    await given_up()(hotel)
+    await hotel.deliver(REFUSED, "m", "stays", session_id="1")
+    return Repair("dead-letters", "stays:1")
+
+
+def subscribed(topic, **options):
+    async def arrange(hotel):
+        properties = {"region": "eu", "priority": 2}
+        return Repair(
+            "dead-letters", await dead_letter(hotel, f"{topic}/s", application_properties=properties), options
+        )
+
+    return arrange
+
+
+async def session_with_a_rule(hotel):
+    await hotel.deliver(REFUSED, "m", "lined/s", source="lined", session_id="1")
+    await dead_letter(hotel, "lined/s", session_id="1")
+    return Repair("sessions", "lined/s:1")
+
+
+def left_behind(to):
+    async def arrange(hotel):
+        return Repair("dead-letters", await dead_letter(hotel, "retired"), {"to": to})
+
+    return arrange
+
+
+async def older_version(hotel):
+    return Repair("dead-letters", await dead_letter(hotel, "counted"))
+
+
+async def older_version_in_a_session(hotel):
+    return await block(hotel, ServiceBusMessage(REFUSED, message_id="m"), queue="serial")
+
+
+async def ignored_in_a_session(hotel):
+    """Its type was unknown when it was rejected."""
+    await hotel.deliver(REFUSED, "m", "typed", session_id="1", subject="Unknown")
+    await dead_letter(hotel, "typed", reason="Malformed", session_id="1", subject="Ping")
+    return Repair("sessions", "typed:1")
+
+
+WARNING, NOTE, SKIPPED, SAFE = "a warning", "a note", "skipped", "safe"
+CASES = {
+    "a correction with the claimed id": (charged(body=booking("1")), SKIPPED, AGAIN),
+    "a new id": (charged(new_id="n"), WARNING, AGAIN),
+    "a new partition": (charged(body=booking("2")), WARNING, AGAIN),
+    "a call in doubt": (charged(booking("1", fault="Uncertain"), new_id="n"), WARNING, AGAIN),
+    "a declined call": (charged(booking("1", fault="Declined"), new_id="n"), SAFE, ""),
+    "a closed call": (charged(is_closed=True, new_id="n"), SAFE, ""),
+    "a successor": (charged_by_a_removed_consumer, WARNING, AGAIN),
+    "a parked event": (charged_event, WARNING, AGAIN),
+    "a webhook": (charged_webhook, WARNING, AGAIN),
+    "a parked once message": (crashed_once_function, WARNING, "Under another key, it runs again"),
+    "a finished poison message": (poisoned("labels-poison"), NOTE, "A finished key does not run again"),
+    "an edited poison message": (poisoned("labels-poison", body=booking("2")), SKIPPED, "would run again"),
+    "a poison message without a key": (poisoned("scans-poison", beyond="yes"), NOTE, "it can run again"),
+    "given up": (given_up(), WARNING, "has given up this message"),
+    "given up and edited": (given_up(new_id="n"), WARNING, "has given up this message"),
+    "given up and awaited again": (given_up_and_awaited_again, SAFE, ""),
+    "given up in a batch": (given_up_in_a_batch("dead-letters"), WARNING, "has given up an event"),
+    "given up in a repaired batch": (given_up_in_a_batch("sessions"), WARNING, "has given up an event"),
+    "a rule on an edited text": (subscribed("regions", properties="region=us"), WARNING, "differs in region,"),
+    "a rule on an edited number": (subscribed("numbers", properties="priority=3"), WARNING, "differs in priority,"),
+    "a rule on another value": (subscribed("regions", properties="priority=3"), SAFE, ""),
+    "a rule on the id": (subscribed("ids"), WARNING, "differs in sys.MessageId,"),
+    "a rule in a session": (session_with_a_rule, WARNING, "differs in sys.MessageId,"),
+    "a successor that is not deployed": (left_behind("bookings"), NOTE, "Copies go to bookings. They wait"),
+    "a successor's rules": (left_behind("regions/s"), NOTE, "rules do not select"),
+    "an older version": (older_version, NOTE, "drops a copy as stale"),
+    "an older version in a session": (older_version_in_a_session, NOTE, "drops a copy as stale"),
+    "an older version of a webhook": (older_webhook, NOTE, "drops a copy as stale"),
+    "an ignored type in a session": (ignored_in_a_session, WARNING, "Its type is ignored"),
+}
+RISKS = ("made again", "given up", "may drop", "Warning")
+
+
+@pytest.fixture(autouse=True)
+async def services(hotel, azurite, monkeypatch):
+    """Add a hub and the Storage queues. No app reads the copies, so a repair of a session does not wait for it."""
+    monkeypatch.setattr(session_repair, "_MAX_STALL", 0)
+    monkeypatch.setenv(STORAGE, azurite)
+    names = ("labels", "labels-poison", "scans", "scans-poison")
+    async with (
+        EventHubs.serving({"eventHubs": {"doors": {"partitionCount": 1, "messageRetention": "P1D"}}}) as hubs,
+        QueueServiceClient.from_connection_string(azurite, api_version=API_VERSION) as queues,
+    ):
+        hotel.cli.settings["EventHubConnection"] = hubs.connection_string
+        for name in names:
+            await queues.create_queue(name)
+        services = Services.of(app, Target("the test", hotel.cli.settings))
+        yield services
+        await services.close()
+        for name in names:
+            await queues.delete_queue(name)
+    if app._runner:
+        await asyncio.to_thread(app._runner.close)
+        app._runner = None
+
+
+async def resubmissions(hotel):
+    return [action for action in await find_actions(hotel.services) if action.action == "Resubmitted"]
+
+
+async def assert_told(hotel, outputs, kind, text):
+    for output in outputs:
+        assert text in " ".join(output.split())
+        assert kind != SAFE or not any(risk in output for risk in RISKS)
+
+    sent = await resubmissions(hotel)
+    assert len(sent) == (kind != SKIPPED)
+    assert kind != WARNING or sent[0].originals_key
+
+
+@pytest.mark.parametrize(("arrange", "kind", "text"), CASES.values(), ids=CASES)
+async def test_the_dry_run_and_the_result_name_the_risk(hotel, tmp_path, arrange, kind, text):
+    repair = await arrange(hotel)
+    preview = await hotel.cli(*repair.words(tmp_path), "--dry-run")
+    assert await resubmissions(hotel) == []
+
+    result = await hotel.cli(*repair.words(tmp_path), *WHY, "--json")
+    assert preview.code == (kind == SKIPPED)
+    assert result.code == (kind == SKIPPED or repair.section == "sessions")
+    await assert_told(hotel, [preview.out, result.out], kind, text)
+
+
+@pytest.mark.parametrize("case", [name for name in CASES if "poison" not in name])  # Those have no button.
+async def test_the_preview_and_the_result_in_the_console_name_the_risk(hotel, services, case):
+    arrange, kind, text = CASES[case]
+    repair = await arrange(hotel)
+    async with console_for(services) as console:
+        pages = [await console.post(f"/{repair.section}/{repair.action}", **repair.form())]
+        if kind != SKIPPED:
+            pages.append(await console.confirm(pages[0]))
+        while "Result:" not in pages[-1] and kind != SKIPPED:
+            await asyncio.sleep(0.1)
+            pages[-1] = await console.get(f"/do?plan={value_of('plan', pages[0])}")
+
+    assert ["<b>Warning.</b>" in page for page in pages] == [kind == WARNING] * len(pages)
+    await assert_told(hotel, map(html.unescape, pages), kind, text)
+
+
+@pytest.mark.parametrize("action", ["resubmit", "discard"])
+@pytest.mark.usefixtures("leases_ended")
+async def test_the_call_of_a_given_up_message_stays_listed_after_its_dead_letter_is_gone(hotel, action):
+    """A copy was still queued when the message was given up. The operator then records that its call happened."""
+    in_doubt = booking("1", fault="Uncertain")
+    await block(hotel, ServiceBusMessage(in_doubt, message_id="m"))
+    await hotel.cli.json("sessions", "repair", "stays:1", "--without", "m", *WHY)
+    name = await dead_letter(hotel, "stays", in_doubt, "Uncertain", session_id="1")
+    [call] = (await hotel.cli.json("effects", "list", code=1))["items"]
+    await hotel.cli.json("effects", "resolve", call["name"], "charge", "--done", '{"chargeId": "ch-1"}', *WHY)
+
+    async with working(hotel, "stays"):
+        await hotel.cli.json("dead-letters", action, name, *WHY)
+    [listed] = (await hotel.cli.json("effects", "list", code=1))["items"]
+    assert [each["result"] for each in listed["calls"]] == [{"chargeId": "ch-1"}]
+    assert await hotel.nights("1") == 0
+
+
+async def test_a_warning_is_not_lost_among_many_results(hotel, monkeypatch):
+    monkeypatch.setattr("shared.cli.failed_messages._DETAILED", 1)
+    names = [await dead_letter(hotel, "ids/s", message_id=id) for id in ("m1", "m2")]
+    ran = await hotel.cli("dead-letters", "resubmit", "--all", *WHY)
+    assert f"Warning: {', '.join(names)}: The copy differs" in ran.out
+
+
+async def test_a_missing_subscription_keeps_the_dead_letter(hotel, services, tmp_path):
+    """Its topic exists, and would accept the copy."""
+    repair = await left_behind("regions/s")(hotel)
+    topology = {"queues": {"retired": {}}, "topics": {"regions": {}}}
+    (file := tmp_path / "unprovisioned.json").write_text(json.dumps(topology))
+    async with ServiceBus.serving(file) as bus:
+        hotel.cli.settings["ServiceBusConnection"] = bus.connection_string
+        unprovisioned = Services.of(app, Target("the test", hotel.cli.settings))
+        await dead_letter(replace(hotel, services=unprovisioned), "retired")
+
+        runs = [await hotel.cli(*repair.words(tmp_path), *options) for options in (["--dry-run"], WHY)]
+        async with console_for(unprovisioned) as console:
+            page = await console.post("/dead-letters/resubmit", 409, **repair.form())
+        await unprovisioned.close()
+
+        assert [ran.code for ran in runs] == [2, 2]
+        assert all("regions/s was not found" in text for text in (page, *(ran.err for ran in runs)))
+        assert bus.statistics()["queues"]["retired"]["dead_letter"] == 1
+
+
+@pytest.mark.parametrize("case", ["a new id", "given up", "a rule on the id", "given up in a repaired batch"])
+async def test_a_person_who_declines_changes_nothing(hotel, tmp_path, case):
+    arrange, _, text = CASES[case]
+    repair = await arrange(hotel)
+    select_azd_environment(tmp_path, hotel.cli.settings)
+
+    ran = await at_terminal(tmp_path, "--app", APP, *repair.words(tmp_path), *WHY, answers="yn")
+    before, question, _ = ran.out.partition("Continue anyway?")
+    assert (ran.code, text in before, bool(question)) == (2, True, True)
+    assert await resubmissions(hotel) == []
+
+
+@pytest.mark.parametrize(
+    ("case", "target", "questions"),
+    [("a new id", "azd", 2), ("a declined call", "azd", 1), ("a new id", "named", 0), ("a new id", "dev", 0)],
+)
+async def test_only_a_person_with_a_deployed_target_is_asked(hotel, tmp_path, case, target, questions):
+    arrange, _, text = CASES[case]
+    repair = await arrange(hotel)
+    file = select_azd_environment(tmp_path, hotel.cli.settings)
+    if target == "dev":
+        write_settings(tmp_path / DEV_SETTINGS, hotel.cli.settings, Pid=os.getpid())
+    options = ["--settings", file] if target == "named" else []
+
+    ran = await at_terminal(tmp_path, "--app", APP, *repair.words(tmp_path), *WHY, *options, answers="y" * questions)
+    assert (ran.code, ran.out.count("[y/N]"), text in ran.out) == (0, questions, True)
+    assert len(await resubmissions(hotel)) == 1

@@ -1,0 +1,53 @@
+"""Defines a test app with a consumer for each way in which a copy can be dropped, or can repeat a call."""
+
+import json
+
+import azure.functions as func
+
+from shared.app import IdempotentApp, Topology
+from shared.idempotency import Versions
+from tests.support.hotel import COMMON, book
+
+
+class Crash(BaseException):
+    """Ends a `once` function as a killed worker does, with its key still claimed."""
+
+
+RULES = {
+    "regions": {"correlationFilter": {"properties": {"region": "eu"}}},
+    "numbers": {"sqlExpression": "user.priority > 1"},
+    "ids": {"sqlExpression": "sys.MessageId LIKE 'm%'"},
+    "lined": {"correlationFilter": {"messageId": "m"}},
+}
+TOPICS = {name: {"subscriptions": {"s": {"rules": {"own": rule}}}} for name, rule in RULES.items()}
+TOPICS["lined"]["subscriptions"]["s"]["requiresSession"] = True
+
+QUEUES = {"retired": {}, "stays": {"requiresSession": True, "duplicateDetectionHistoryTimeWindow": None}}
+
+app = IdempotentApp(database="hotel", topology=Topology.from_json({"topics": TOPICS, "queues": QUEUES}))
+app.queue("mail")
+OPTIONS = COMMON | {"container": app.container("rooms", partition_key="/room")}
+VERSIONS = Versions("nights", entity="room")
+
+app.on_queue("bookings", function_name="bookings", **OPTIONS)(book)
+app.on_queue("stays", function_name="stays", sessions=True, **OPTIONS)(book)
+app.on_queue("counted", function_name="counted", versions=VERSIONS, **OPTIONS)(book)
+app.on_queue("serial", function_name="serial", sessions=True, versions=VERSIONS, **OPTIONS)(book)
+app.on_queue("typed", function_name="typed", sessions=True, subject="Booked", ignore="Ping", **OPTIONS)(book)
+app.on_event_hub("doors", name="doors", function_name="doors", **OPTIONS)(book)
+app.on_webhook("portal", function_name="portal", **OPTIONS)(book)
+app.on_webhook("rates", function_name="rates", versions=VERSIONS, **OPTIONS)(book)
+for topic in TOPICS:
+    app.on_subscription(topic, "s", function_name=topic, sessions=topic == "lined", **OPTIONS)(book)
+
+
+@app.queue_trigger("message", "labels", "AzureWebJobsStorage")
+@app.once("label", identity=lambda message: json.loads(message.get_body())["room"])
+def print_label(message: func.QueueMessage):
+    if message.get_json().get("fault"):
+        raise Crash
+
+
+@app.queue_trigger("message", "scans", "AzureWebJobsStorage")
+@app.once("scan", identity=lambda message: message.id)
+def scan(message: func.QueueMessage): ...
