@@ -1,6 +1,6 @@
 """Defines the next step that is suggested to an operator, and the wording that several tasks share."""
 
-from dataclasses import KW_ONLY, dataclass
+from dataclasses import KW_ONLY, dataclass, replace
 
 WHY = ("--why", "REASON")
 ONLY_CLEARS = "Resubmitting only clears the list."
@@ -14,6 +14,12 @@ NOT_AWAITED = f"If its session is still blocked, repair that instead. {OUT_OF_OR
 CRASH_USES_DELIVERIES = (
     "A crash of the worker can also use up the deliveries of healthy messages, so check the host's log, and allow "
     "at least 100 deliveries."
+)
+OVER_QUOTA = "resource-limit-exceeded"
+"""The AMQP condition with which Service Bus refuses a message for a full queue or topic."""
+PROBABLY_FULL = (
+    "The queue or topic is probably full. Dead letters count, including those of every subscription of a topic. "
+    "Discard some first, because a resubmission sends its copy before it removes the dead letter."
 )
 _IRREVERSIBLE_COMMANDS = (
     ("dead-letters", "discard"),
@@ -42,6 +48,8 @@ class Step:
     otherwise: "Step | None" = None
     """The step to take instead, if only the operator can tell which of the two applies."""
     _: KW_ONLY
+    caveat: str = ""
+    """What must be read before this step and its alternatives, such as that a rename is under way."""
     facts: str = ""
     """What is true of this item only, such as its idempotency key."""
     preparation: tuple[str, ...] = ()
@@ -54,7 +62,18 @@ class Step:
     @property
     def text(self) -> str:
         warning = IRREVERSIBLE if self.arguments[:2] in _IRREVERSIBLE_COMMANDS else ""
-        return f"{self.facts} {self.advice} {warning}".strip()
+        return " ".join(filter(None, (self.caveat, self.facts, self.advice, warning)))
+
+
+def unless_only_here(trying_again: Step, otherwise: Step) -> Step:
+    """Advise on a message that the app's code fails on in this command. `otherwise` blames the message."""
+    advice = (
+        "The app's code cannot read the message on this machine. Commands run functions such as parse= too, so they "
+        "need the deployed code, its app settings, and access to the services that it calls. Provide those, and try "
+        "again."
+    )
+    conditional = replace(otherwise, advice=f"Only if the deployed app cannot read it either: {otherwise.advice}")
+    return replace(trying_again, advice=advice, otherwise=conditional)
 
 
 def explaining(id: str) -> tuple[str, ...]:

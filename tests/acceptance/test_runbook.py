@@ -50,6 +50,7 @@ NIGHTS = {"TooLarge": 0, "FingerprintMismatch": 3, "Blocked": 2, "OutOfOrder": 3
 
 The default is 1. A 0 means that the message was discarded.
 """
+NEXT_NIGHTS = 10
 MAX_ROUNDS = 10
 
 
@@ -67,6 +68,10 @@ def messages(room, fault):
         "Blocked": [(room, booking(room, fault="Refused")), (f"{room}-2", booking(room, after=1))],
         "OutOfOrder": [(f"{room}-{after}", booking(room, after=after)) for after in (1, 0, 2)],
     }.get(fault, [(room, booking(room, fault=fault))])
+
+
+def next_message(room, _fault):
+    return [(f"{room}-next", booking(room, nights=NEXT_NIGHTS))]
 
 
 def chosen(group):
@@ -87,7 +92,7 @@ class Incident:
         self.rooms = services.runtime.stores["rooms"]
         self.host = None
 
-    async def send(self, consumer, faults, **options):
+    async def send(self, consumer, faults, messages=messages, **options):
         declaration, bus = CONSUMERS[consumer], self.services.service_bus()
         source = declaration.source
         rooms = {room_of(consumer, fault): fault for fault in faults}
@@ -112,7 +117,15 @@ class Incident:
             async with (bus.get_topic_sender if declaration.group else bus.get_queue_sender)(source) as sender:
                 for room, id, body in sent:
                     session = room if consumer == "stays" else None
-                    await sender.send_messages(ServiceBusMessage(body, message_id=id, session_id=session, **options))
+                    message = ServiceBusMessage(body, message_id=id, session_id=session, **options)
+                    if consumer == "agency" and messages is next_message:
+                        message.partition_key = room
+                        message.application_properties = {"Reference": id}
+                    await sender.send_messages(message)
+
+    async def nights(self, cases):
+        totals = {case: await self.rooms.read(room_of(*case), "total") for case in cases}
+        return {case: total.body["nights"] if total else 0 for case, total in totals.items()}
 
     async def before_the_app_runs(self, consumer, faults):
         declaration, bus = CONSUMERS[consumer], self.services.service_bus()
@@ -215,7 +228,16 @@ async def test_the_printed_steps_end_with_nothing_that_needs_attention(incident)
         if not (groups := await incident.status()):
             break
     assert groups == []
-    totals = {case: await incident.rooms.read(room_of(*case), "total") for case in cases}
-    assert {case: total.body["nights"] if total else 0 for case, total in totals.items()} == {
-        (consumer, fault): 0 if consumer in NO_MESSAGE else NIGHTS.get(fault, 1) for consumer, fault in cases
-    }
+    expected = {(consumer, fault): 0 if consumer in NO_MESSAGE else NIGHTS.get(fault, 1) for consumer, fault in cases}
+    assert await incident.nights(cases) == expected
+
+    # A repair must leave nothing behind that stops or drops the room's next message.
+    repeatable = {name: faults for name, faults in FAULTS.items() if name != "night-audit"}
+    await asyncio.gather(*(incident.send(*each, messages=next_message) for each in repeatable.items()))
+    assert await incident.status() == []
+    for consumer, fault in cases:
+        if consumer == "rates/$Default":  # Its message replaces the total.
+            expected[consumer, fault] = NEXT_NIGHTS
+        elif consumer in repeatable:
+            expected[consumer, fault] += NEXT_NIGHTS
+    assert await incident.nights(cases) == expected

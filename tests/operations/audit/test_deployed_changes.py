@@ -3,12 +3,14 @@
 import json
 import os
 import shlex
+import socket
 import sys
 from contextlib import ExitStack
 from io import StringIO
 
 import pytest
 
+from local.stack.brokers import emulator_connection_string
 from shared.operations.audit.trail import find_actions
 from shared.operations.environment.target import Target
 from tests.support.hotel import booking
@@ -98,6 +100,15 @@ async def test_without_an_audit_table_only_a_script_without_a_reason_continues(
         assert (ran.code, "cannot be audited" in ran.err, hotel.counts()) == (2, True, (0, 0))
     ran = await run(*send, on_screen=True)
     assert (ran.code, "not in the audit trail" in ran.err, hotel.counts()) == (0, True, (1, 0))
+
+
+async def test_a_broker_that_cannot_be_reached_names_its_port(hotel, prod, tmp_path):
+    with socket.socket() as closed:
+        closed.bind(("127.0.0.1", 0))
+        unreachable = emulator_connection_string(closed.getsockname()[1])
+        select_azd_environment(tmp_path, hotel.cli.settings | {"ServiceBusConnection": unreachable})
+        ran = await run(*APP_OPTION, "dead-letters", "list")
+    assert (ran.code, "outbound port 5671" in ran.err) == (3, True)
 
 
 async def test_a_local_change_is_not_audited(hotel, prod):

@@ -12,6 +12,7 @@ from azure.servicebus.aio import ServiceBusClient
 from azure.servicebus.amqp import AmqpAnnotatedMessage
 from azure.servicebus.exceptions import MessageLockLostError
 
+from local.amqp import AmqpError
 from local.service_bus import ServiceBus
 from shared.app import Service
 from shared.operations.audit.trail import Audit
@@ -211,3 +212,13 @@ async def test_expiring_locks_neither_hide_a_message_nor_cause_an_endless_wait(
         else:
             assert [each async for batch in batches for each in batch] == reached
     assert sorted(abandoned) == released
+
+
+async def test_a_full_queue_is_named_and_keeps_the_dead_letter(hotel, monkeypatch):
+    def refuse(*_):
+        raise AmqpError("amqp:resource-limit-exceeded", "The maximum entity size has been reached or exceeded.")
+
+    await hotel.dead_letter(ServiceBusMessage(booking("1"), message_id="m"))
+    monkeypatch.setattr("local.service_bus.queue.Queue.send", refuse)
+    ran = await hotel.cli("dead-letters", "resubmit", "--all", *WHY)
+    assert (ran.code, "is probably full" in ran.err, hotel.counts()) == (3, True, (0, 1))

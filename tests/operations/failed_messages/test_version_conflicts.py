@@ -6,6 +6,9 @@ from dataclasses import replace
 import pytest
 from azure.servicebus import ServiceBusMessage
 
+from shared.idempotency import Delivery
+from shared.operations.errors import Gaps
+from shared.operations.status.report import status
 from tests.operations.stuck_work.test_session_repair import settle_next
 from tests.support.terminal import choices, with_reason
 
@@ -16,40 +19,47 @@ def order(cents, version):
     return json.dumps({"customer": "c", "cents": cents, "version": version})
 
 
-@pytest.mark.parametrize(("choice", "total"), [(1, 300), (2, 100)], ids=["resubmit", "discard"])
-async def test_either_choice_settles_it(hotel, tmp_path, choice, total):
+@pytest.mark.parametrize(("choice", "total"), [(1, 700), (2, 500)], ids=["resubmit", "discard"])
+async def test_either_choice_settles_it_and_the_next_version_is_applied(hotel, tmp_path, choice, total):
     consumer = hotel.services.consumers["accounts"].consumer
     bus = hotel.services.service_bus()
     async with bus.get_queue_sender("accounts") as sender, bus.get_queue_receiver("accounts") as receiver:
         for cents in (100, 200):
-            await sender.send_messages(ServiceBusMessage(order(cents, version=1), message_id=f"m{cents}"))
+            await sender.send_messages(ServiceBusMessage(order(cents, version=10), message_id=f"m{cents}"))
             await settle_next(consumer, receiver)
 
         [group] = (await hotel.cli.json("status", code=1))["groups"]
         commands = [with_reason(step["arguments"]) for step in choices(group["next_step"])]
         assert [words[1] for words in commands] == ["show", "resubmit", "discard"]
 
-        (corrected := tmp_path / "body").write_text(order(200, version=2))
+        assert "still below the producer's next" in choices(group["next_step"])[1]["advice"]
+        (corrected := tmp_path / "body").write_text(order(200, version=11))
         values = {"FILE": corrected, "ID": "another"}
         await hotel.cli.json(*(values.get(word, word) for word in commands[choice]))
+        await settle_next(consumer, receiver)
+        await sender.send_messages(ServiceBusMessage(order(400, version=20), message_id="next"))
         await settle_next(consumer, receiver)
 
     assert hotel.counts("accounts") == (0, 0)
     assert (await consumer.store.read("c", "total")).body["cents"] == total
 
 
-async def test_a_late_strict_version_0_is_discarded_and_never_resubmitted(hotel):
+@pytest.mark.parametrize("second", [0, 1], ids=["a late version 0", "a reused version"])
+async def test_a_strict_version_is_discarded_and_never_takes_the_next_ones_place(hotel, second):
     plain = hotel.services.consumers["accounts"].consumer
     consumer = replace(plain, versions=replace(plain.versions, strict=True))
     bus = hotel.services.service_bus()
     async with bus.get_queue_sender("accounts") as sender, bus.get_queue_receiver("accounts") as receiver:
-        for version in (1, 0):
-            await sender.send_messages(ServiceBusMessage(order(100, version), message_id=f"m{version}"))
+        for cents, version in ((100, 1), (200, second)):
+            await sender.send_messages(ServiceBusMessage(order(cents, version), message_id=f"m{cents}"))
             await settle_next(consumer, receiver)
 
-    [group] = (await hotel.cli.json("status", code=1))["groups"]
-    commands = [step["arguments"] for step in choices(group["next_step"])]
-    assert [words[1] for words in commands] == ["show", "discard"]
+    hotel.services.consumers["accounts"] = replace(hotel.services.consumers["accounts"], consumer=consumer)
+    [group] = await status(hotel.services, Gaps())
+    reading, discarding = group.next_step, group.next_step.otherwise
+    assert (reading.arguments[1], discarding.arguments[1], discarding.otherwise) == ("show", "discard", None)
 
-    await hotel.cli.json(*with_reason(commands[1]))
+    await hotel.cli.json(*with_reason(discarding.arguments))
+    await consumer.consume(Delivery(source="accounts", message_id="next", body=order(400, 2).encode()))
     assert hotel.counts("accounts") == (0, 0)
+    assert (await consumer.store.read("c", "total")).body["cents"] == 500

@@ -125,7 +125,7 @@ async def test_a_skipped_resubmission_leads_to_the_repair(hotel):
     await block(hotel, 3)
     await fix(hotel)
     [listing] = printed((await follow(hotel, ["dead-letters", "resubmit", f"{QUEUE}:2", *WHY])).out)
-    [repair] = printed((await hotel.cli(*listing)).out)
+    repair, *_ = printed((await hotel.cli(*listing)).out)
     await follow(hotel, repair)
     await assert_repaired(hotel, nights=3)
 
@@ -160,7 +160,7 @@ async def send_with_one_id(hotel, *bodies):
 async def test_a_correction_with_a_new_identity_takes_the_first_place(hotel, tmp_path, fault):
     successors = booking("1", ref="b", after=1), booking("1", ref="c", after=2)
     await send_with_one_id(hotel, booking("1", ref="a", **fault), *successors, booking("1", ref="corrected"))
-    _, looking, resubmitting = choices(await next_step(hotel))
+    _, looking, resubmitting, *_ = choices(await next_step(hotel))
 
     history = await hotel.cli(*looking["arguments"])
     [correction] = re.findall(rf"({SHARED_IDS}:\d+),\s+identity\s+corrected", history.out)
@@ -225,6 +225,24 @@ async def test_a_message_that_failed_unread_gets_the_advice_for_its_content(hote
     assert advice in (await next_step(hotel))["advice"]
 
 
+@pytest.mark.parametrize(
+    "first",
+    [booking("1", fault="Refused"), booking("1", nights=2)],
+    ids=["correctly refused", "resent in a new format"],
+)
+async def test_an_unwanted_first_message_is_given_up_with_one_command(hotel, first):
+    is_resent = b"nights" in first
+    await hotel.deliver(booking("1"), "m0" if is_resent else "earlier", QUEUE)
+    await block(hotel, 2, m0=first)
+
+    offered = [choice["arguments"] for choice in choices(await next_step(hotel))]
+    assert not any("discard" in arguments for arguments in offered)
+    [giving_up] = [arguments for arguments in offered if "--without" in arguments]
+    await follow(hotel, giving_up)
+    await send_live(hotel, after=2)
+    await assert_repaired(hotel, nights=3)
+
+
 async def test_a_late_strict_version_0_is_given_up_and_the_next_version_is_applied(hotel):
     declared = hotel.services.consumers[QUEUE]
     versions = Versions(lambda delivery: int(delivery.message_id), entity=lambda _: "stay", strict=True)
@@ -233,7 +251,7 @@ async def test_a_late_strict_version_0_is_given_up_and_the_next_version_is_appli
         await send(hotel, *(ServiceBusMessage(booking("1"), message_id=version) for version in "102"))
 
     [group] = (await hotel.cli.json("status", code=1))["groups"]
-    reading, giving_up, _ = choices(group["next_step"])
+    reading, giving_up = choices(group["next_step"])
     assert reading["arguments"][:2] == ["dead-letters", "show"]
 
     await follow(hotel, giving_up["arguments"])

@@ -17,6 +17,7 @@ REACHED = {
     "gave up",
     "gave up a queued message",
     "sent as new",
+    "warned of a dropped copy",
     "resolved a call",
     "closed a call",
     "a shared id without a key",

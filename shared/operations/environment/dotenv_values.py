@@ -1,0 +1,90 @@
+"""Finds the environment variables that a handler would take from a .env file on the operator's machine.
+
+Restoring them after the app's import would not help, because module constants keep their values. Turning `load_dotenv`
+off would make an app that reads a key at import fail every command. So the operator is warned.
+"""
+
+import os
+import re
+from collections.abc import Iterator, Mapping
+from contextlib import suppress
+from dataclasses import dataclass
+from pathlib import Path
+
+from ..text import first_names
+from .handler_settings import how_to_supply
+from .target import Target
+
+_FILE_NAME = re.compile(r"\.env(\..+)?|.+\.env")
+_EXAMPLES = (".example", ".sample", ".template")
+_ASSIGNMENT = re.compile(r"^[ \t]*(?:export[ \t]+)?['\"]?([\w.:-]+)['\"]?[ \t]*=(.*)$", re.MULTILINE)
+_MAX_BYTES = 2**20
+_NAMES_SHOWN = 20
+
+
+@dataclass(frozen=True, slots=True)
+class BeforeImport:
+    """What was true before the app's import. A target that is the environment itself changes with that import."""
+
+    folder: Path
+    variables: Mapping[str, str]
+    deployed: Mapping[str, str]
+
+    @classmethod
+    def of(cls, target: Target, folder: Path) -> "BeforeImport | None":
+        """Return None for a local target. That includes one whose connections come from the .env file itself."""
+        return cls(folder, dict(os.environ), dict(target.settings)) if target.is_deployed else None
+
+    def local_values(self) -> list[str]:
+        """Name the variables that have their value from a .env file, and not from the target.
+
+        A variable that only the code sets has that value in Azure too. A shell or an editor can load the file before
+        the app does, so an unchanged variable counts if the file has its value.
+        """
+        assignments: dict[str, str] = {}
+        for file in _env_files(self.folder):
+            for name, value in _ASSIGNMENT.findall(_text_of(file)):
+                assignments[name.upper()] = assignments.get(name.upper(), "") + value
+
+        def is_local(name: str, value: str) -> bool:
+            if name.upper() not in assignments or value == self.deployed.get(name):
+                return False
+            return value != self.variables.get(name) or bool(value and value in assignments[name.upper()])
+
+        return sorted(name for name, value in os.environ.items() if is_local(name, value))
+
+
+def dotenv_warnings(before: BeforeImport | None, target: Target) -> list[str]:
+    """Return what to say before a handler runs in this process. It reads files."""
+    names = before.local_values() if before else []
+    if not names:
+        return []
+    return [
+        "The handler runs with these values from a .env file on this machine, which may not be the deployed ones: "
+        f"{first_names(names, _NAMES_SHOWN)}. What it commits is final. To run without them, move that file away, and "
+        "unset them if your shell has them. If the deployed app has one of these settings, supply it first. "
+        f"{how_to_supply(target)}"
+    ]
+
+
+def _env_files(folder: Path) -> Iterator[Path]:
+    """`load_dotenv` searches upwards from the module that calls it, which can be in any package of the app."""
+    for parent in folder.parents:
+        yield parent / ".env"
+
+    for directory, subdirectories, names in folder.walk():
+        subdirectories[:] = [name for name in subdirectories if _may_hold_code(directory / name)]
+        yield from (directory / name for name in names if _FILE_NAME.fullmatch(name) and not name.endswith(_EXAMPLES))
+
+
+def _may_hold_code(directory: Path) -> bool:
+    is_for_tools = directory.name.startswith(".") or directory.name in ("node_modules", "__pycache__")
+    return not is_for_tools and not os.path.exists(directory / "pyvenv.cfg")
+
+
+def _text_of(file: Path) -> str:
+    with suppress(OSError):
+        if file.is_file():  # Opening a named pipe would block.
+            with file.open("rb") as opened:
+                return opened.read(_MAX_BYTES).decode("utf-8-sig", errors="replace")
+    return ""

@@ -1,0 +1,118 @@
+"""No command runs a handler for a deployed target with a value from a .env file without saying so."""
+
+import json
+import os
+from pathlib import Path
+
+import pytest
+from azure.servicebus import ServiceBusMessage
+
+from shared.operations.environment.dotenv_values import BeforeImport
+from shared.operations.environment.services import Services
+from shared.operations.environment.target import Target
+from tests.support.console import console_for
+from tests.support.hotel import app, booking
+from tests.support.terminal import WHY, at_terminal
+
+from .test_exported_connections import PROD, clean_shell, select_azd_environment  # noqa: F401
+
+CODE = """
+import os
+
+from dotenv import load_dotenv
+
+from shared.app import IdempotentApp
+
+load_dotenv()
+FEE = os.environ.get("FeeCents", "250")
+app = IdempotentApp(database="hotel")
+options = {"container": app.container("rooms", partition_key="/room"), "partition": "room"}
+
+async def book(message: dict, work):
+    print("The handler runs.", flush=True)
+    work.upsert({"id": "price", "fee": FEE})
+
+app.on_queue("bookings", function_name="bookings", **options)(book)
+app.on_webhook("portal", function_name="portal", **options)(book)
+"""
+WARNING = "from a .env file on this machine, which may not be the deployed ones: FeeCents."
+
+
+@pytest.fixture
+def prod(hotel, tmp_path):
+    (tmp_path / "function_app.py").write_text(CODE)
+    (tmp_path / ".env").write_text("FeeCents=1\n")
+    (tmp_path / "m.jsonl").write_text(json.dumps({"messageId": "m", "body": {"room": "1"}}))
+    return select_azd_environment(tmp_path, hotel.cli.settings)
+
+
+async def fee(hotel):
+    document = await hotel.rooms.read("1", "price")
+    return document and document.body["fee"]
+
+
+@pytest.mark.parametrize("command", ["replay", "resubmit"])
+async def test_a_person_is_asked_and_a_script_is_warned_before_the_handler_runs(hotel, prod, tmp_path, command):
+    words = ["replay", "bookings", "m.jsonl"]
+    if command == "resubmit":
+        words = ["parked", "resubmit", await hotel.park(booking("1"), "e")]
+
+    preview = await at_terminal(tmp_path, *words, "--dry-run")
+    assert (WARNING in preview.out, "[y/N]" in preview.out) == (True, False)
+
+    declined = await at_terminal(tmp_path, *words, *WHY, answers="n" if command == "replay" else "yn")
+    assert (declined.code, await fee(hotel)) == (2, None)
+    assert WARNING in declined.out.partition("Continue anyway?")[0]
+
+    script = await at_terminal(tmp_path, *words, *WHY, "--settings", prod)
+    assert (script.code, await fee(hotel)) == (0, "1")
+    assert WARNING in script.out.partition("The handler runs.")[0]
+
+
+async def test_a_command_that_runs_no_handler_is_quiet(hotel, prod, tmp_path):
+    await hotel.dead_letter(ServiceBusMessage(booking("1"), message_id="m"))
+    ran = await at_terminal(tmp_path, "dead-letters", "resubmit", "--all", *WHY, "--settings", prod)
+    assert (ran.code, ".env" in ran.out) == (0, False)
+
+
+async def test_the_consoles_preview_warns(hotel, prod, tmp_path, monkeypatch):
+    services = Services.of(app, Target("the test", hotel.cli.settings))
+    services.before_import = BeforeImport(tmp_path, dict(os.environ), {})
+    monkeypatch.setenv("FeeCents", "1")
+    async with console_for(services) as console:
+        assert WARNING in await console.post("/parked/resubmit", name=await hotel.park(booking("1"), "e"))
+    await services.close()
+
+
+@pytest.mark.parametrize(
+    ("file", "shell", "deployed", "imported", "is_local"),
+    [
+        (".env", None, None, "1", True),
+        ("../.env", None, None, "1", True),
+        ("shop/config/local.env", None, None, "1", True),
+        (".env.local", None, "250", "1", True),
+        (".env", "1", None, "1", True),
+        (".env", None, "1", "1", False),
+        (".env", None, "250", "250", False),
+        (".env", "7", None, "7", False),
+        (".env", None, None, None, False),
+        (".env.example", None, None, "1", False),
+        (".azure/prod/.env", None, None, "1", False),
+    ],
+)
+def test_which_values_are_local(tmp_path, monkeypatch, file, shell, deployed, imported, is_local):
+    path = tmp_path / "app" / file
+    (tmp_path / "app").mkdir()
+    path.parent.mkdir(parents=True, exist_ok=True)
+    path.write_bytes(b"\xef\xbb\xbf# \xff\r\nexport FEE = '1'\r\n")
+    if shell or deployed:
+        monkeypatch.setenv("FEE", deployed or shell)
+    before = BeforeImport.of(Target("prod", PROD | ({"FEE": deployed} if deployed else {})), tmp_path / "app")
+
+    if imported:
+        monkeypatch.setenv("FEE", imported)
+    assert before.local_values() == ["FEE"] * is_local
+
+
+def test_a_local_target_needs_no_warning():
+    assert BeforeImport.of(Target("local", {"AzureWebJobsStorage": "UseDevelopmentStorage=true"}), Path()) is None
