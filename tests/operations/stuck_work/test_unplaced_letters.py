@@ -174,3 +174,9 @@ async def test_the_advice_for_an_invalid_message_first_names_a_failure_on_this_m
     step = await next_step(checkout("first", parse=parse, partition=lambda delivery: delivery.session_id))
     assert ["FILE" in choice["arguments"] for choice in choices(step)] == [False, True]
     assert step["advice"].startswith("The app's code cannot read the message on this machine.")
+
+
+async def test_an_invalid_message_that_only_shares_the_awaited_id_is_not_taken_for_it(hotel):
+    await hotel.deliver(booking("1", fault="Refused"), "m0", "first", session_id="1")
+    session = await block(hotel, 1, "first", m0=b"not JSON")
+    assert session["next_step"]["advice"].startswith("The awaited message was not found")
