@@ -4,6 +4,8 @@ from dataclasses import replace
 
 import pytest
 
+from shared.operations.failed_messages.prediction import Prediction
+
 from .__main__ import SEARCH
 from .outages import FUNCTIONS
 from .planted import PLANTED
@@ -71,6 +73,12 @@ def test_a_planted_bug_is_found(monkeypatch, bug):
         seed = next((seed for seed in range(20) if violation in (search.summarize(seed)[1] or "")), None)
     assert seed is not None
     assert search.summarize(seed)[1] is None
+
+
+def test_a_resubmission_without_its_warning_is_found(monkeypatch):
+    """Few incidents leave a dead letter of a given-up message. That of this seed does."""
+    monkeypatch.setattr(Prediction, "with_risk", lambda prediction, _: prediction)
+    assert "dropped without a word" in WITHOUT_OUTAGES.summarize(1050)[1]
 
 
 def test_a_seed_gives_the_same_history_every_time():
