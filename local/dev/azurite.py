@@ -10,8 +10,8 @@ import platformdirs
 from ..stack import PartFailed
 from ..stack.azurite import PROGRAM
 from ..stack.following import show
+from ..stack.processes import output_of
 from .locks import exclusive
-from .processes import output_of
 
 MANIFESTS = Path(__file__).parents[1] / "azurite"
 OLDEST_NODE = 20

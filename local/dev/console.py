@@ -7,8 +7,8 @@ import tempfile
 from contextlib import ExitStack
 from typing import Self
 
-from ..stack.app_import import HELPER_ENVIRONMENT
 from ..stack.part import Command, Part
+from ..stack.processes import HELPER_ENVIRONMENT
 from .forwarding import Destination
 from .plan import Options
 

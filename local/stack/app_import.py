@@ -4,10 +4,8 @@
 warnings of that time.
 """
 
-import asyncio
 import json
 import os
-import subprocess
 from collections.abc import Collection, Iterator, Mapping
 from pathlib import Path
 from typing import Any
@@ -16,11 +14,10 @@ from ..host_rules import app_settings
 from .following import show
 from .isolation import excluded, is_local, isolated
 from .launcher import ROOT, module
-from .part import LOG_ENVIRONMENT, PartFailed
+from .part import PartFailed
+from .processes import HELPER_ENVIRONMENT, output_of
 
 IMPORT_SECONDS = 60.0
-HELPER_ENVIRONMENT = {**LOG_ENVIRONMENT, "PYTHONBREAKPOINT": "0"}
-"""For the commands that import the app beside the worker. Only the worker may stop at a breakpoint."""
 _DEFAULT_CONNECTIONS = ("CosmosConnection", "AzureWebJobsStorage", "ServiceBusConnection", "EventHubConnection")
 _ADDRESS_SUFFIXES = ("fullyqualifiednamespace", "accountendpoint", "accountname", "serviceuri")
 
@@ -85,19 +82,8 @@ def _remote_connections(
 
 async def _plan(app: Path, environment: Mapping[str, str]) -> dict[str, Any]:
     command = module("shared.cli.dev_plan", "idempotent-consumers", "--no-host")
-    process = await asyncio.create_subprocess_exec(
-        *command, cwd=app, env=environment, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL
-    )
+    output = await output_of("Loading the app", command, app, IMPORT_SECONDS, environment, may_fail=True)
     try:
-        output, _ = await asyncio.wait_for(process.communicate(), IMPORT_SECONDS)
-    except TimeoutError as error:
-        raise PartFailed(f"Loading the app did not finish within {IMPORT_SECONDS:.0f} s.") from error
-    finally:
-        if process.returncode is None:
-            process.kill()
-            await process.wait()
-
-    try:
-        return dict(json.loads(output.rpartition(b"\n")[2]))
+        return dict(json.loads(output.rpartition("\n")[2]))
     except ValueError:
         return {}

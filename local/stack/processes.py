@@ -4,13 +4,22 @@ import asyncio
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
-from ..stack import PartFailed
+from .part import LOG_ENVIRONMENT, PartFailed
+
+HELPER_ENVIRONMENT = {**LOG_ENVIRONMENT, "PYTHONBREAKPOINT": "0"}
+"""For the commands that import the app beside the worker. Only the worker may stop at a breakpoint."""
 
 
 async def output_of(
-    purpose: str, command: Sequence[str], folder: Path, seconds: float, environment: Mapping[str, str] | None = None
+    purpose: str,
+    command: Sequence[str],
+    folder: Path,
+    seconds: float,
+    environment: Mapping[str, str] | None = None,
+    *,
+    may_fail: bool = False,
 ) -> str:
-    """The command's standard output. Raises PartFailed with its error output if it fails or times out."""
+    """The command's standard output. Raises PartFailed if it times out or, unless it `may_fail`, if it fails."""
     pipe, nothing = asyncio.subprocess.PIPE, asyncio.subprocess.DEVNULL
     process = await asyncio.create_subprocess_exec(
         *command, cwd=folder, env=environment, stdin=nothing, stdout=pipe, stderr=pipe
@@ -23,6 +32,6 @@ async def output_of(
         if process.returncode is None:
             process.kill()
             await process.wait()
-    if process.returncode:
+    if process.returncode and not may_fail:
         raise PartFailed(f"{purpose} failed:\n{errors.decode(errors='replace').rstrip()}")
     return output.decode(errors="replace")
