@@ -18,7 +18,7 @@ from .target import Target
 _FILE_NAME = re.compile(r"\.env(\..+)?|.+\.env")
 _EXAMPLES = (".example", ".sample", ".template")
 _ASSIGNMENT = re.compile(r"^[ \t]*(?:export[ \t]+)?['\"]?([\w.:-]+)['\"]?[ \t]*=(.*)$", re.MULTILINE)
-_MAX_BYTES = 2**20
+_MAX_CHARACTERS = 2**20
 _NAMES_SHOWN = 20
 
 
@@ -85,6 +85,6 @@ def _may_hold_code(directory: Path) -> bool:
 def _text_of(file: Path) -> str:
     with suppress(OSError):
         if file.is_file():  # Opening a named pipe would block.
-            with file.open("rb") as opened:
-                return opened.read(_MAX_BYTES).decode("utf-8-sig", errors="replace")
+            with file.open(encoding="utf-8-sig", errors="replace") as opened:
+                return opened.read(_MAX_CHARACTERS)
     return ""

@@ -104,7 +104,7 @@ def test_which_values_are_local(tmp_path, monkeypatch, file, shell, deployed, im
     path = tmp_path / "app" / file
     (tmp_path / "app").mkdir()
     path.parent.mkdir(parents=True, exist_ok=True)
-    path.write_bytes(b"\xef\xbb\xbf# \xff\r\nexport FEE = '1'\r\n")
+    path.write_bytes(b"\xef\xbb\xbf# \xff\rexport FEE = '1'\r\n")
     if shell or deployed:
         monkeypatch.setenv("FEE", deployed or shell)
     before = BeforeImport.of(Target("prod", PROD | ({"FEE": deployed} if deployed else {})), tmp_path / "app")
