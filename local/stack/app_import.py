@@ -12,12 +12,12 @@ from typing import Any
 
 from ..host_rules import app_settings
 from .following import show
+from .host import RUNNING_SECONDS
 from .isolation import excluded, is_local, isolated
 from .launcher import ROOT, module
 from .part import PartFailed
 from .processes import HELPER_ENVIRONMENT, output_of
 
-IMPORT_SECONDS = 60.0
 _DEFAULT_CONNECTIONS = ("CosmosConnection", "AzureWebJobsStorage", "ServiceBusConnection", "EventHubConnection")
 _ADDRESS_SUFFIXES = ("fullyqualifiednamespace", "accountendpoint", "accountname", "serviceuri")
 
@@ -82,7 +82,7 @@ def _remote_connections(
 
 async def _plan(app: Path, environment: Mapping[str, str]) -> dict[str, Any]:
     command = module("shared.cli.dev_plan", "idempotent-consumers", "--no-host")
-    output = await output_of("Loading the app", command, app, IMPORT_SECONDS, environment, may_fail=True)
+    output = await output_of("Loading the app", command, app, RUNNING_SECONDS, environment, may_fail=True)
     try:
         return dict(json.loads(output.rpartition("\n")[2]))
     except ValueError:
