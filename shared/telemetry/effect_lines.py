@@ -27,6 +27,8 @@ def level(event: EffectEvent) -> int:
     match event:
         case EffectDone():
             return logging.INFO
+        case ClaimLeft(is_logged=False):
+            return logging.NOTSET
         case ClaimLeft():
             return logging.ERROR if event.needs_a_person else logging.WARNING
 

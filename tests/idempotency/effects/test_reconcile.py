@@ -1,6 +1,7 @@
 """Claims whose messages do not come back: found out where somebody can be asked, and left to people where not."""
 
 import asyncio
+import logging
 from datetime import UTC, datetime, timedelta
 from typing import Any
 
@@ -11,14 +12,18 @@ from shared.idempotency import (
     Claims,
     Done,
     Effect,
+    NotPerformed,
     Processed,
     Reason,
     Rejected,
+    StoredClaim,
     TransientFailure,
     UnitOfWork,
     reconcile,
     resolve,
 )
+from shared.idempotency.effects import reconciliation
+from shared.telemetry import logs
 from tests.support.counter import Bench, delivery
 from tests.support.effect_bench import EffectBench, virtual_time
 from tests.support.payments import LEASE, Provider, WorkerDied, paying
@@ -209,3 +214,131 @@ async def test_the_claim_of_a_renamed_consumer_is_reported_after_a_day() -> None
         await bench.clock.sleep(hours * 3600)
         await reconcile(bench.memory, [renamed])
         assert told(bench) == expected
+
+
+async def in_doubt(bench: EffectBench, count: int, look_up: Any, **options: Any) -> Any:
+    """Leave this many calls in doubt, and return a consumer that can look them up."""
+    provider = Provider(honours_keys=False)
+    for number in range(count):
+        await left_behind(bench, provider, message_id=f"m{number}")
+        await asyncio.sleep(1)
+    await asyncio.sleep(1000)
+    bench.events.clear()
+    effect = Effect(name="charge", look_up=look_up, deadline=timedelta(seconds=300))
+    return bench.consumer(effects=(effect,), claims=LEASE, **options)
+
+
+async def unresolved(bench: EffectBench) -> list[str]:
+    return [claim.marker.message_id for claim in await bench.listed() if claim.steps[0].state == "in-doubt"]
+
+
+@pytest.mark.parametrize(
+    ("invocation_limit", "seconds", "longest_run"), [(50, 2, 50), (50, 200, 50), (1770, 2, 125), (None, 2, 125)]
+)
+@virtual_time
+async def test_a_run_ends_in_time_and_still_reports_every_claim(invocation_limit, seconds, longest_run, caplog) -> None:
+    async def slow(_: str) -> Done:
+        await asyncio.sleep(seconds)
+        return Done(None)
+
+    bench = EffectBench()
+    consumer = await in_doubt(bench, 150, slow, invocation_limit=invocation_limit)
+    started = bench.clock.monotonic()
+
+    await reconcile(bench.memory, [consumer])
+
+    assert bench.clock.monotonic() - started < longest_run
+    assert sorted(told(bench)) == sorted((f"m{number}", False) for number in range(150))
+    assert "claims for its next run" in caplog.text
+
+
+@pytest.mark.parametrize(("failing", "seconds", "runs"), [(1, 0, 1), (4, 0, 1), (20, 0, 30), (3, 300, 30)])
+@virtual_time
+async def test_older_claims_whose_look_ups_keep_failing_starve_no_other(failing, seconds, runs) -> None:
+    async def look_up(key: str) -> Done:
+        if key in broken:
+            await asyncio.sleep(seconds)
+            raise TransientFailure("The provider cannot read this record.")
+        return Done(None)
+
+    bench = EffectBench()
+    consumer = await in_doubt(bench, 50, look_up)
+    broken = {claim.steps[0].idempotency_key for claim in (await bench.listed())[:failing]}
+
+    for _ in range(runs):
+        await reconcile(bench.memory, [consumer])
+        await asyncio.sleep(60)
+
+    assert await unresolved(bench) == [f"m{number}" for number in range(failing)]
+    assert len(told(bench)) == 50 * runs
+
+
+@virtual_time
+async def test_a_provider_that_is_down_is_asked_only_a_few_times() -> None:
+    asked = []
+
+    async def down(key: str) -> None:
+        asked.append(key)
+        raise TransientFailure("down")
+
+    bench = EffectBench()
+    await reconcile(bench.memory, [await in_doubt(bench, 50, down)])
+    assert (len(asked), len(told(bench))) == (5, 50)
+
+
+@pytest.mark.parametrize("limit", ["updates", "an outage of the store"])
+@virtual_time
+async def test_a_claim_that_was_not_updated_is_still_reported(monkeypatch, limit) -> None:
+    async def unavailable(*_: object) -> None:
+        raise TransientFailure("Status 503.")
+
+    bench = EffectBench()
+    consumer = await in_doubt(bench, 5, None)
+    if limit == "updates":
+        monkeypatch.setattr(reconciliation, "_MOST_UPDATES", 2)
+    else:
+        monkeypatch.setattr(StoredClaim, "rewrite", unavailable)
+
+    await reconcile(bench.memory, [consumer])
+
+    assert sorted(id for id, _ in told(bench)) == [f"m{number}" for number in range(5)]
+
+
+@virtual_time
+async def test_a_run_that_cannot_read_all_claims_in_time_fails(monkeypatch) -> None:
+    bench = EffectBench()
+    consumer = await in_doubt(bench, 250, None, invocation_limit=50)
+    claimed = type(bench.memory).claimed
+
+    async def slowly(*arguments: Any) -> Any:
+        await asyncio.sleep(21)
+        return await claimed(*arguments)
+
+    monkeypatch.setattr(type(bench.memory), "claimed", slowly)
+    with pytest.raises(TransientFailure, match="too many claims to read"):
+        await reconcile(bench.memory, [consumer])
+    assert len(told(bench)) == 100
+
+
+@virtual_time
+async def test_only_the_oldest_claims_without_a_call_are_logged(caplog) -> None:
+    bench = EffectBench()
+
+    async def charge(_: dict[str, Any], work: UnitOfWork) -> None:
+        await work.effect("charge", bench.call("charge", before=[NotPerformed("The provider is down.")]))
+
+    for number in range(30):
+        with pytest.raises(TransientFailure):
+            await bench.running(charge).consume(delivery(message_id=f"harmless-{number}"), patience=0)
+        await asyncio.sleep(1)
+    await reconcile(bench.memory, [await in_doubt(bench, 25, None)])
+    assert "10 more unfinished messages have made no external call" in caplog.text
+    assert len(told(bench)) == 55
+
+    caplog.clear()
+    caplog.set_level(logging.DEBUG, "idempotency")
+    for event in bench.events:
+        if isinstance(event, ClaimLeft):
+            logs.tell(event)
+    expected = {f"harmless-{number}" for number in range(20)} | {f"m{number}" for number in range(25)}
+    assert {record.messageId for record in caplog.records} == expected
