@@ -8,6 +8,7 @@ import click
 
 from ..operations.audit.trail import Action
 from ..operations.errors import Gaps, InvalidRequest
+from ..operations.message_ids import listed
 from ..operations.search.resolver import actions_of, original_of
 from ..operations.text import escaped, labelled
 from .failed_messages import listed_by, save, save_body_option
@@ -73,8 +74,11 @@ async def _show(operator: Operator, name: str, save_body: Path | None) -> None:
 
 
 def _print(out: Output, action: Action) -> None:
-    out.line(f"{action.at:%Y-%m-%d %H:%M:%S} UTC  {action.action[:1].upper()}{action.action[1:]} {action.subject}")
-    details = {"message id": action.message_id, "operator": action.who, "reason": action.why, "outcome": action.outcome}
+    out.line(f"{action.at:%Y-%m-%d %H:%M:%S} UTC  {action.action[:1].upper()}{action.action[1:]} {action.full_name}")
+    details = {"message id": action.message_id} | (
+        {"partition": listed(action.partitions)} if action.partitions else {}
+    )
+    details |= {"operator": action.who, "reason": action.why, "outcome": action.outcome}
     for name, value in (*details.items(), *action.parameters.items()):
         label = f"  {name.replace('_', ' ')}: "
         text = escaped(value if isinstance(value, str) else json.dumps(value, ensure_ascii=False))

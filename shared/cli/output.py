@@ -48,10 +48,16 @@ class Output:
         """Print one line to standard error, even with --json."""
         click.echo(escaped(text), err=True)
 
-    def table(self, columns: Sequence[str], rows: Iterable[Sequence[str]]) -> None:
-        """Print a table. On a terminal its rows are fitted to the width; in a pipe each row is one line."""
+    def table(self, columns: Sequence[str], rows: Iterable[Sequence[str]], *, optional: str = "") -> None:
+        """Print a table. On a terminal its rows are fitted to the width; in a pipe each row is one line.
+
+        The column that is named by `optional` is left out if no row has a value for it.
+        """
         if self.as_json:
             return
+        rows = list(rows)
+        if optional and not any(row[columns.index(optional)] for row in rows):
+            columns = ["" if column == optional else column for column in columns]
         cells = [[escaped(cell) for cell in row] for row in ([columns, *rows] if any(columns) else rows)]
         for line in lay_out(cells, self._width()):
             self.line(line)

@@ -30,7 +30,7 @@ def list_command(group: str, if_none: str, summary: str = "List the items that n
         items = await PENDING[group](operator.services)
         count = len(limited(operator, items, limit, gaps))
         for item in await with_next_steps(operator.services, items, gaps, count):
-            out.line(f"{item.name}: {item.state}, {age(item.since)} old")
+            out.line(f"{item.full_name}: {item.state}, {age(item.since)} old")
             out.paragraph("  ", f"{subject(item)}: {item.description}")
             for call in item.calls:
                 result = f" {json.dumps(call['result'])}" if call["state"] == "done" else ""
@@ -78,11 +78,18 @@ async def apply(
     """Change the named items, and print each one. `done` names the change, for example "discarded"."""
     audit = await operator.begin_change(why, dry_run=dry_run)
     gaps, items = Gaps(), list[Pending]()
+
+    async def rehearse() -> list[str]:
+        return [item.risk async for item in change_each(change, operator.services, names, None) if item.risk]
+
+    await operator.announce(rehearse=rehearse, dry_run=dry_run)
     try:
         async for item in change_each(change, operator.services, names, audit):
             operator.out.line(f"{subject(item)}: {'would be ' if dry_run else ''}{done}.")
             if item.consequence or consequence:
                 operator.out.paragraph("  ", item.consequence or consequence)
+            if item.risk:
+                gaps.warn(item.risk)
             items.append(item)
     except (InvalidRequest, ServiceUnavailable) as error:
         if not items:
@@ -91,9 +98,13 @@ async def apply(
     if not dry_run:
         was_finished = any(item.state == FINISHED for item in items)
         operator.show_step(Step(SEND_AGAIN if was_finished else "See what is left to do.", ("status",)))
-    changed = [{"name": item.name, "message_id": item.message_id} for item in items]
+    changed = list(map(for_json, items))
     result = changed[0] if len(names) == 1 else {"count": len(changed), "items": changed}
     operator.finish({"dry_run": dry_run, **result, "outcome": done}, gaps)
+
+
+def for_json(item: Pending) -> dict[str, str]:
+    return {"name": item.name, "message_id": item.message_id, "partition": item.partition}
 
 
 def subject(item: Pending) -> str:

@@ -1,7 +1,7 @@
 """Defines the Cosmos DB queries that the operator commands and the console run.
 
 Except for `scan`, each query uses an index or stays within one partition.
-The methods that return a list limit its length.
+A method returns every result, unless it takes a `limit`. Its caller must then report a full result as incomplete.
 """
 
 import json
@@ -35,7 +35,7 @@ _PAGE = 1_000
 _SCAN_PAGE = 101
 """Enough whole documents for a list of 100, and one more to tell whether it is complete."""
 _NEWEST = f"NOT STARTSWITH(c.id, '{BACKLOG_PREFIX}') ORDER BY c._ts DESC"
-_OUTBOX_FIELDS = ("destination", "outboxDestination", "unsent", "refused", "parked", OWNER)
+_OUTBOX_FIELDS = ("destination", "outboxDestination", "unsent", "refused", "parked", "stagedAt", "sequence", OWNER)
 
 
 @dataclass(frozen=True, slots=True)
@@ -82,10 +82,12 @@ class CosmosQueries:
         self._runtime = runtime
         self._calling = calling
 
-    async def by_id(self, ids: Collection[str]) -> list[Stored]:
-        """Find the documents that have one of these ids, in any partition."""
+    async def by_id(self, ids: Collection[str], partition: str | None = None) -> list[Stored]:
+        """Find the documents that have one of these ids, in one partition or in any."""
+        if partition is not None and not self._is_valid(partition):
+            return []
         values = {f"id{position}": id for position, id in enumerate(sorted(ids))}
-        return await self._select(f"c.id IN ({', '.join('@' + name for name in values)})", values)
+        return await self._select(f"c.id IN ({', '.join('@' + name for name in values)})", values, partition=partition)
 
     def indexes_message_ids(self) -> bool:
         return MESSAGE_ID_PATH in self._runtime.topology.container(self._name).indexed_paths
@@ -109,9 +111,7 @@ class CosmosQueries:
 
         Returns an empty list if `partition` is not a valid partition key value for this container.
         """
-        try:
-            self._key().value(partition)
-        except ValueError:
+        if not self._is_valid(partition):
             return []
         fields = ("type", "marker", "ttl")
         return await self._select(_NEWEST, {}, partition=partition, fields=fields, limit=limit)
@@ -132,13 +132,26 @@ class CosmosQueries:
         """Find the outbox messages that are no longer retried and need an operator. Their bodies are not read."""
         return await self._select("c.type = 'outbox' AND c.parked.at > ''", {}, fields=_OUTBOX_FIELDS)
 
-    async def idle_claims(self, now: datetime) -> list[Stored]:
+    async def refused_outbox(self) -> list[Stored]:
+        """Find the unsent outbox messages that hold back later ones, without their bodies."""
+        where = "c.type = 'outbox' AND c.unsent > 0 AND IS_DEFINED(c.refused)"
+        return await self._select(where, {}, fields=_OUTBOX_FIELDS)
+
+    async def stuck_outbox(self, id: str, before: datetime) -> list[Stored]:
+        """Find the outbox document with this id, without its body, unless it is sent or was queued after `before`."""
+        where = "c.id = @id AND c.type = 'outbox' AND (c.unsent <= @before OR c.parked.at > '')"
+        return await self._select(where, {"id": id, "before": before.timestamp()}, fields=_OUTBOX_FIELDS)
+
+    async def idle_claims(self, now: datetime, identity: str | None = None) -> list[Stored]:
         """Find the markers of unfinished messages whose handler started an external call, such as a payment.
 
         Messages that a worker is still processing are left out.
         """
         idle = "c.claimedUntil <= @now OR IS_DEFINED(c.marker.claim.refusal.reason)"
-        return await self._select(f"c.type = 'marker' AND c.claimedUntil > 0 AND ({idle})", {"now": now.timestamp()})
+        where = f"c.type = 'marker' AND c.claimedUntil > 0 AND ({idle})"
+        if identity is None:
+            return await self._select(where, {"now": now.timestamp()})
+        return await self._select(f"{where} AND c.marker.messageId = @id", {"now": now.timestamp(), "id": identity})
 
     async def markers_of_schema(self, schema: int) -> AsyncGenerator[Stored]:
         """Yield the id and partition of each marker with this schema version. The timeout applies to each page.
@@ -199,7 +212,7 @@ class CosmosQueries:
         *,
         partition: str | None = None,
         fields: Collection[str] = (),
-        limit: int = MAX_RESULTS,
+        limit: int | None = None,
     ) -> list[Stored]:
         key = self._key()
         names = dict.fromkeys(("id", "_ts", *(level.names[0] for level in key.levels), *fields))
@@ -208,6 +221,13 @@ class CosmosQueries:
         rows = await self._rows(selected, where, values, limit, **scope)
         return [found for row in rows if (found := self._located(row))]
 
+    def _is_valid(self, partition: str) -> bool:
+        try:
+            self._key().value(partition)
+        except ValueError:
+            return False
+        return True
+
     def _located(self, row: Mapping[str, Any]) -> Stored | None:
         """Return None for a document that other code wrote without a valid partition key. No handler can read it."""
         with suppress(ValueError):
@@ -215,9 +235,12 @@ class CosmosQueries:
         return None
 
     async def _rows(
-        self, selected: str, where: str, values: Mapping[str, Any], limit: int, **scope: Any
+        self, selected: str, where: str, values: Mapping[str, Any], limit: int | None, **scope: Any
     ) -> list[Mapping[str, Any]]:
         text = f"SELECT {selected} FROM c WHERE {where}"  # noqa: S608 - user input is passed only as query parameters
+        if limit is None:
+            return [row async for row in self._stream(text, values, page_size=_PAGE, **scope)]
+
         if "ORDER BY" in where:  # Without LIMIT, the SDK would fetch all results of a sorted query at once.
             text += f" OFFSET 0 LIMIT {limit}"
         rows = []

@@ -10,13 +10,13 @@ from typing import Any
 from ...idempotency.ordering.backlog import AWAITED
 from ...stores.table_rows import FIRST_MARKER, MESSAGE_ID, NOT_BACKLOG, SCHEMA, VERSION, encode_key, row_key
 from ..errors import ServiceUnavailable
-from .cosmos_queries import MAX_RESULTS, CosmosQueries, Stored
+from .cosmos_queries import CosmosQueries, Stored
 
-_IDS_IN_A_FILTER = 14
+_IDS_IN_A_FILTER = 13
 """The most ids in one query filter.
 
-A filter allows 15 comparisons (Microsoft Learn, "Querying tables and entities"), and every query already uses one to
-check the row's schema version.
+A filter allows 15 comparisons (Microsoft Learn, "Querying tables and entities"). Every query uses one to check the
+row's schema version, and can use one for the partition.
 """
 _RATE_SECONDS = 5.0
 """The timeout in seconds for the table scan that measures throughput for the console's overview page."""
@@ -28,10 +28,16 @@ class TableQueries(CosmosQueries):
     The queries for the outbox and for external calls are not replaced, because a table supports neither feature.
     """
 
-    async def by_id(self, ids: Collection[str]) -> list[Stored]:
+    async def by_id(self, ids: Collection[str], partition: str | None = None) -> list[Stored]:
+        if partition is not None and not self._is_valid(partition):
+            return []
+
         found = []
         for some in batched(sorted(ids), _IDS_IN_A_FILTER):
-            found += await self._newest(" or ".join(f"RowKey eq '{row_key(id)}'" for id in some))
+            where = " or ".join(f"RowKey eq '{row_key(id)}'" for id in some)
+            if partition is not None:
+                where = f"{self._in_partition(partition)} and ( {where} )"
+            found += [stored async for page in self._scan(where) for stored in page]
         return found
 
     def indexes_message_ids(self) -> bool:
@@ -42,11 +48,9 @@ class TableQueries(CosmosQueries):
         return await self._newest(f"{MESSAGE_ID} eq '{encode_key(message_id)}'", limit)
 
     async def newest(self, partition: str, limit: int) -> list[Stored]:
-        try:
-            key = encode_key(self._key().text(partition))
-        except ValueError:
+        if not self._is_valid(partition):
             return []
-        return await self._newest(f"PartitionKey eq '{key}' and {NOT_BACKLOG}", limit)
+        return await self._newest(f"{self._in_partition(partition)} and {NOT_BACKLOG}", limit)
 
     async def published(self, partition: str, keys: Collection[str], limit: int) -> list[Stored]:  # noqa: ARG002
         return []
@@ -54,7 +58,7 @@ class TableQueries(CosmosQueries):
     async def scan(self, partition: str | None) -> AsyncGenerator[Stored]:
         where = f"RowKey lt '{FIRST_MARKER}' and {NOT_BACKLOG}"
         if partition is not None:
-            where += f" and PartitionKey eq '{encode_key(self._key().text(partition))}'"
+            where += f" and {self._in_partition(partition)}"
         async with aclosing(self._scan(where)) as pages:
             async for page in pages:
                 for each in page:
@@ -62,7 +66,7 @@ class TableQueries(CosmosQueries):
 
     async def blocked_sessions(self, id: str) -> list[Stored]:
         pages = self._scan(f"RowKey eq '{row_key(id)}'")
-        return [each async for page in pages for each in page if each.body.get(AWAITED)][:MAX_RESULTS]
+        return [each async for page in pages for each in page if each.body.get(AWAITED)]
 
     async def with_prefix(self, prefix: str, limit: int) -> list[Stored]:
         return await self._newest(f"RowKey ge '{row_key(prefix)}' and RowKey lt '{row_key(prefix)}~'", limit)
@@ -80,10 +84,13 @@ class TableQueries(CosmosQueries):
         markers = filter(None, (each.marker for each in written))
         return [(marker.consumer, marker.processed_at) for marker in markers if marker.processed_at >= since]
 
+    def _in_partition(self, partition: str) -> str:
+        return f"PartitionKey eq '{encode_key(self._key().text(partition))}'"
+
     async def _newest(
         self,
         where: str,
-        limit: int = MAX_RESULTS,
+        limit: int,
         *,
         markers: bool = False,
         consumer: str | None = None,

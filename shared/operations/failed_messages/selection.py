@@ -11,8 +11,8 @@ from ...app.declarations import Trigger
 from ...idempotency import Reason
 from ..environment.consumer_names import consumer_meant
 from ..environment.services import Services, causes
-from ..errors import Gaps, InvalidRequest, choices
-from ..message_ids import require_one
+from ..errors import Gaps, InvalidRequest, ServiceUnavailable, choices
+from ..message_ids import listed, require_one
 from ..text import with_arguments
 from . import once_queues, poison_queues
 from .dead_letters import DeadLetters
@@ -78,6 +78,38 @@ async def find_selected(
     if not partial:
         _report_missing(missing, gaps)
     return found
+
+
+async def with_partitions(
+    source: FailedMessages, messages: Sequence[FailedMessage], gaps: Gaps
+) -> Sequence[FailedMessage]:
+    """Return the messages with their partitions. That can need a further role, so a failure is only noted."""
+    try:
+        return await source.identified(messages, gaps)
+    except (InvalidRequest, ServiceUnavailable) as error:
+        gaps.note(f"The partitions and identities of the messages could not be read. {error}")
+        return messages
+
+
+async def filter_warnings(
+    source: FailedMessages, selection: Selection, messages: Sequence[FailedMessage], gaps: Gaps, *, discards: bool
+) -> list[str]:
+    """Name the partitions if a filter has selected messages of several.
+
+    A resubmission by cause is expected to span partitions, so only its filter by id is checked.
+    """
+    is_checked = selection.message_id or (discards and selection != Selection())
+    if not is_checked or selection.names or len(messages) < 2:
+        return []
+
+    found = await with_partitions(source, messages, gaps)
+    if len({message.partitions for message in found if message.partitions}) < 2:
+        return []
+    partitions = {partition for message in found for partition in message.partitions}
+    return [
+        f"The filter selects messages of {len(partitions):,} partitions: {listed(partitions)}. To change only some of "
+        "the messages, select them by name."
+    ]
 
 
 def _refuse_poison_queue(services: Services, selection: Selection) -> None:

@@ -28,6 +28,8 @@ class Event:
     """A short form of `text` that begins with the cause or result. The default is `text`."""
     time_known: bool = True
     """If false, nothing recorded when the event happened, and `at` only places it among the others."""
+    partition: str = ""
+    """Empty for an event from the logs, which name no partition. Another partition can have the same message id."""
 
     def __post_init__(self) -> None:
         object.__setattr__(self, "summary", shortened(self.summary or self.text))

@@ -62,7 +62,7 @@ async def test_a_declined_charge_is_refused_before_its_message_is_dead_lettered(
     assert (call["text"], call["time_known"], dead["time_known"]) == ("refused: The card was declined.", True, False)
     monkeypatch.setenv("OPS_COLUMNS", "80")
     table = (await hotel.cli("explain", "m")).out.partition("Note:")[0]
-    assert re.search("not recorded +bookings +dead-lettered\n +Refused: The card was declined", table)
+    assert re.search("not recorded +bookings +7 +dead-lettered\n +Refused: The card was declined", table)
     assert (len(table.splitlines()), re.search("[0-9a-f]{12}|.{81}", table)) == (2 * (1 + len(found)), None)
 
 
