@@ -1,14 +1,20 @@
 """The `outbox` command lists, shows, sends and discards outgoing messages that were committed but not sent."""
 
+import asyncio
 from pathlib import Path
 
 import click
 
-from ..operations.stuck_work import outbox
-from ..operations.text import labelled
+from ..operations.errors import Gaps, InvalidRequest, ServiceUnavailable
+from ..operations.steps import Step
+from ..operations.stuck_work import outbox, outbox_backlog
+from ..operations.text import counted, labelled
 from .failed_messages import save, save_body_option
-from .operating import Operator, operator_command
-from .pending import change_command, list_command
+from .operating import Operator, change_options, operator_command
+from .pending import apply, change_command, for_json, list_command
+from .progress import Bar
+
+_QUEUED = "queued for sending"
 
 command = click.Group(
     "outbox",
@@ -18,12 +24,64 @@ command = click.Group(
             "No late or parked outbox messages.",
             "List published messages that are late, foreign, refused or parked.",
         ),
-        change_command("send", outbox.send, "queued for sending"),
         change_command("give-up", outbox.give_up, "parked"),
         change_command("discard", outbox.discard, "discarded"),
     ],
     help="Published messages that have not been sent.",
 )
+
+
+@command.command("send")
+@click.argument("name", nargs=-1)
+@click.option("--all", "everything", is_flag=True, help="Send all parked messages of this deployment.")
+@change_options
+@operator_command
+async def _send(operator: Operator, name: tuple[str, ...], everything: bool, dry_run: bool, why: str | None) -> None:
+    """Make the app try again to send parked or overdue outbox messages, in the order of publishing.
+
+    You can pass up to 1,000 names. Nothing is changed unless all of them are valid. --all has no limit. It skips and
+    counts the messages of other deployments, those that were given up, and those that can never be sent.
+
+    A parked message arrives after those that its partition has sent since. If it is parked again, it counts as
+    published when it was queued again. An overdue message of this app is retried anyway.
+
+    An overdue message of another deployment gets this app's target, or loses its owner if that target is unknown.
+    A parked message keeps its target.
+    """
+    if everything == bool(name):
+        raise click.UsageError("Pass either the names of messages or --all.")
+    if everything:
+        await _send_all(operator, dry_run=dry_run, why=why)
+    else:
+        await apply(operator, outbox.send, name, _QUEUED, dry_run=dry_run, why=why)
+
+
+async def _send_all(operator: Operator, *, dry_run: bool, why: str | None) -> None:
+    audit = await operator.begin_change(why, dry_run=dry_run)
+    items, skipped = outbox_backlog.sendable(operator.services, await outbox.parked(operator.services))
+    gaps = Gaps()
+    queued = []
+    try:
+        with Bar(len(items), transient=True) as bar:
+            async for item in outbox_backlog.send_all(operator.services, items, audit):
+                queued.append(for_json(item))
+                bar.advance(1, 1)
+    except (InvalidRequest, ServiceUnavailable) as error:
+        gaps.errors.append(error)
+    except asyncio.CancelledError:
+        gaps.errors.append(ServiceUnavailable("Interrupted. A few more messages may have been queued."))
+
+    operator.out.line(f"{counted(len(queued), 'message')} {'would be ' if dry_run else ''}{_QUEUED}.")
+    if skipped:
+        gaps.note(outbox_backlog.skipped_note(skipped))
+    if gaps.errors:
+        gaps.note("Run the command again to send the others.")
+    elif len(queued) < len(items):
+        gaps.note(f"Left out, because someone else changed them meanwhile: {len(items) - len(queued):,}.")
+    if not dry_run:
+        operator.show_step(Step("See what is left to do.", ("status",)))
+    result = {"dry_run": dry_run, "count": len(queued), "items": queued, "skipped": skipped, "outcome": _QUEUED}
+    operator.finish(result, gaps)
 
 
 @command.command("show")

@@ -56,6 +56,8 @@ class Step:
     """The arguments of a command that changes nothing, and provides what the step needs."""
     takes_many: bool = False
     """Whether one command may take this step for several items."""
+    for_all: tuple[str, ...] = ()
+    """The arguments that take this step for every item that needs it, without naming any."""
     present: str = ""
     """The item's present state, if the cause that is stored with it no longer applies."""
 
