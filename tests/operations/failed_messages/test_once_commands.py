@@ -159,6 +159,19 @@ async def stop(shop, name):
     return item["name"], parked
 
 
+async def test_every_stopped_key_is_listed_however_many_there_are(shop, monkeypatch):
+    monkeypatch.setattr("shared.operations.failed_messages.once_keys._READS_AT_ONCE", 2)
+    monkeypatch.setattr("shared.operations.status.report.MAX_EXAMINED", 2)
+    for id in "abc":
+        await shop.deliver("pay", id=id, crash=True)
+        await shop.deliver("pay", id=id, crash=True)
+    *oldest, newest = [item["name"] for item in (await shop.cli.json("effects", "list", code=1))["items"]]
+    await shop.cli.json("effects", "resolve", *oldest, "pay", "--not-done", *WHY)
+
+    [key, _] = (await shop.cli.json("status", code=1))["groups"]
+    assert (len(oldest), key["next_step"]["arguments"][2]) == (2, newest)
+
+
 async def test_the_commands_work_before_the_table_exists(shop):
     assert (await shop.cli("status")).code == 0
     assert "No record found" in (await shop.cli("explain", "a")).out
