@@ -24,10 +24,12 @@ async def matching(
     services: Services, source: FailedMessages, filters: Mapping[str, str], gaps: Gaps | None = None
 ) -> Sequence[FailedMessage]:
     """Find the messages that match the filters. The list page passes `gaps`, and its bulk actions do not."""
+    return await find_selected(services, source, selection_of(filters), gaps or Gaps(), partial=gaps is not None)
+
+
+def selection_of(filters: Mapping[str, str]) -> Selection:
     consumer, reason, message_id = (filters[name] or None for name in ("consumer", "reason", "message_id"))
-    cause = filters["text"].strip() or None
-    selection = Selection(consumer=consumer, reason=reason, message_id=message_id, cause=cause)
-    return await find_selected(services, source, selection, gaps or Gaps(), partial=gaps is not None)
+    return Selection(consumer=consumer, reason=reason, message_id=message_id, cause=filters["text"].strip() or None)
 
 
 def edit_of(form: Mapping[str, object]) -> Edit:

@@ -17,6 +17,7 @@ from markupsafe import Markup
 from ..operations.environment.target import Target
 from ..operations.errors import Gaps, InvalidRequest, ServiceUnavailable
 from ..operations.failed_messages.causes import cause_of
+from ..operations.message_ids import listed
 from ..operations.stuck_work.effects import unresolved
 from ..operations.text import age, escaped, labelled, moment, tally
 from .auth import Auth
@@ -56,7 +57,7 @@ class Renderer:
         templates.globals.update(form_token=auth.form_token, target=target, app_name=app_name, titles=_TITLES)
         templates.globals.update(url=_url, unresolved=unresolved, control_of=control_of, giving_up=giving_up)
         templates.filters.update(moment=moment, age=age, command_line=command_line, tally=tally, labelled=labelled)
-        templates.filters.update(cause=cause_of)
+        templates.filters.update(cause=cause_of, listed=listed)
         templates.filters.update(
             rate=_rate, prose=_prose, number="{:,}".format, json=partial(json.dumps, ensure_ascii=False)
         )

@@ -24,6 +24,7 @@ class Row:
     changes: bool = True
     diff: Sequence[str] = ()
     next_step: Step | None = None
+    partitions: Sequence[str] = ()
 
 
 @dataclass(slots=True)

@@ -201,12 +201,20 @@ async def test_a_long_list_is_paged_and_the_links_keep_the_filter(hotel, operato
     async def many(*_: object) -> list[Any]:
         return [replace(one, name=str(number)) for number in range(10_000)]
 
+    opened = []
+
+    async def identified(_: object, messages: list[Any], *__: object) -> list[Any]:
+        opened.append(len(messages))
+        return messages
+
     monkeypatch.setattr(ParkedEvents, "find", many)
+    monkeypatch.setattr(ParkedEvents, "identified", identified)
     first = await (await client.get("/parked?reason=Refused")).text()
     assert (first.count('type="checkbox"'), "Page 1 of 100" in first) == (100, True)
     assert 'href="/parked?page=2&amp;reason=Refused"' in first
     assert "Page 100 of 100" in await (await client.get("/parked?page=9999")).text()
     assert "Page 1 of 100" in await (await client.get("/parked?page=-1")).text()
+    assert opened == [100] * 3
 
 
 async def test_resolving_a_call_requires_json_and_is_previewed_and_audited(hotel, operator, client) -> None:

@@ -1,0 +1,35 @@
+"""Defines the console's action for `outbox send --all`."""
+
+from collections.abc import Sequence
+
+from ..operations.audit.trail import Audit
+from ..operations.environment.services import Services
+from ..operations.stuck_work import outbox, outbox_backlog
+from .runs import Plan, Results, Row
+
+
+async def listed_names(services: Services, destination: str) -> list[str]:
+    """Name the parked messages that the page lists for this destination, or for all if that is empty."""
+    return [item.name for item in await outbox.parked(services) if destination in ("", item.owner)]
+
+
+def sending_plan(services: Services, names: Sequence[str]) -> Plan:
+    previewed = set(names)
+
+    async def run(audit: Audit | None, results: Results) -> None:
+        parked = [item for item in await outbox.parked(services) if item.name in previewed]
+        items, skipped = outbox_backlog.sendable(services, parked)
+        if skipped:
+            results.gaps.note(outbox_backlog.skipped_note(skipped))
+
+        outcome = "queued for sending" if audit else "would be queued for sending"
+        results.progress = 0, len(items)
+        async for item in outbox_backlog.send_all(services, items, audit):
+            results.rows.append(Row(item.name, outcome, f"A message to {item.owner}.", partitions=[item.partition]))
+            results.progress = len(results.rows), len(items)
+
+        changed = len(previewed) - skipped.total() - len(results.rows)
+        if changed:
+            results.gaps.note(f"Left out, because someone else changed them meanwhile: {changed:,}.")
+
+    return Plan("Send", "outbox", run, destructive=False, shows_progress=True)
