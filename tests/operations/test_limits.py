@@ -115,6 +115,7 @@ ROWS = [
     (MARKERS, call_of_the_last_partition, f"explain {KEY}:4", "4 Unaccounted"),
     (MARKERS, dead_letter_of_the_last_partition, "explain bookings:1", "3 processed"),
     (MARKERS, in_three_partitions, "explain m", "Only 2 related messages were followed."),
+    ({"search.markers.MAX_RESULTS": 2}, in_three_partitions, "explain m", "Only 2 documents of rooms"),
     (UNINDEXED, old_request, "effects lift old --dry-run", "partition 1"),
     (UNINDEXED, old_and_new_request, "explain old", "searched in the newest 1 documents"),
     (DEAD_LETTERS, three_dead_letters, "explain bookings:3", "3 dead-lettered"),

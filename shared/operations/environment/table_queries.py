@@ -10,6 +10,7 @@ from typing import Any
 from ...idempotency.ordering.backlog import AWAITED
 from ...stores.table_rows import FIRST_MARKER, MESSAGE_ID, NOT_BACKLOG, SCHEMA, VERSION, encode_key, row_key
 from ..errors import ServiceUnavailable
+from ..times import NEVER
 from .cosmos_queries import CosmosQueries, Stored
 
 _IDS_IN_A_FILTER = 13
@@ -28,7 +29,9 @@ class TableQueries(CosmosQueries):
     The queries for the outbox and for external calls are not replaced, because a table supports neither feature.
     """
 
-    async def by_id(self, ids: Collection[str], partition: str | None = None) -> list[Stored]:
+    async def by_id(
+        self, ids: Collection[str], partition: str | None = None, *, since: datetime = NEVER, limit: int | None = None
+    ) -> list[Stored]:
         if partition is not None and not self._is_valid(partition):
             return []
 
@@ -37,7 +40,11 @@ class TableQueries(CosmosQueries):
             where = " or ".join(f"RowKey eq '{row_key(id)}'" for id in some)
             if partition is not None:
                 where = f"{self._in_partition(partition)} and ( {where} )"
-            found += [stored async for page in self._scan(where) for stored in page]
+            async with aclosing(self._scan(where)) as pages:
+                async for page in pages:
+                    found += [stored for stored in page if stored.written_at >= since]
+                    if limit and len(found) >= limit:
+                        return found[:limit]
         return found
 
     def indexes_message_ids(self) -> bool:

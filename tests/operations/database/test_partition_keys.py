@@ -1,6 +1,6 @@
 """Tests that the operator commands that change data work with nested, numeric and hierarchical partition keys."""
 
-from datetime import UTC, datetime
+from datetime import UTC, datetime, timedelta
 
 import pytest
 
@@ -63,3 +63,18 @@ async def test_only_the_named_session_is_unblocked(hotel, kind):
     assert isinstance(await hotel.deliver(booking("0"), "next", queue), Processed)
     assert (await hotel.deliver(booking("1"), "next", queue)).reason is Reason.BLOCKED
     assert len((await hotel.cli.json("audit", "list", first["partition"]))["actions"]) == 1
+
+
+@pytest.mark.parametrize("on_table", [False, True])
+async def test_a_look_up_by_id_can_be_confined_to_a_partition_a_time_or_a_number(hotel, kind, on_table):
+    for room in "12":
+        await hotel.deliver(booking(room), "m", "bookings" if on_table else kind)
+    queries = hotel.services.queries("rooms" if on_table else kind)
+    first, second = await queries.by_id(["total"])
+
+    for stored in (first, second):
+        assert await queries.by_id(["total"], stored.partition) == [stored]
+    assert await queries.by_id(["total"], "") == []
+    assert await queries.by_id(["total"], limit=1) == [first]
+    assert len(await queries.by_id(["total"], since=first.written_at - timedelta(minutes=1))) == 2
+    assert await queries.by_id(["total"], since=first.written_at + timedelta(minutes=1)) == []
