@@ -324,6 +324,10 @@ async def test_status_files_a_dead_letter_only_under_its_own_tenants_call(hotel)
 async def test_a_call_keeps_its_released_names(hotel):
     await in_doubt(hotel, "acme")
     assert [item["name"] for item in (await hotel.cli.json("effects", "list", code=1))["items"]] == [KEY]
+    async with console_for(hotel.services) as console:
+        forms = re.findall('name="name" value="([^"]*)"', await console.get("/effects"))
+    assert set(forms) == {f"{KEY}:acme"}
+
     assert (await hotel.cli.json("effects", "resolve", KEY, "charge", "--not-done", *WHY))["name"] == KEY
     assert [action["subject"] for action in (await hotel.cli.json("audit", "list"))["actions"]] == [KEY]
 
@@ -365,6 +369,13 @@ async def test_a_message_without_an_original_does_not_get_the_other_tenants(hote
     ran = await hotel.cli("audit", "show", id.replace("dead-letter name", name))
 
     assert (ran.code, "has no original of" in ran.err) == (2, True), ran
+
+
+async def test_a_shared_identity_is_ambiguous_even_if_only_one_message_has_an_original(hotel):
+    names = [await discarded(hotel, "acme"), await dead_letter(hotel, "birch")]
+    await hotel.cli.json("dead-letters", "resubmit", names[1], *WHY)
+
+    assert f"Use one of: {', '.join(names)}." in (await hotel.cli("audit", "show", "7")).err
 
 
 async def test_the_id_of_a_discarded_message_selects_only_its_own_call(hotel, audit_rows):
