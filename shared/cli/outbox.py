@@ -77,7 +77,7 @@ async def _send_all(operator: Operator, *, dry_run: bool, why: str | None) -> No
     if gaps.errors:
         gaps.note("Run the command again to send the others.")
     elif len(queued) < len(items):
-        gaps.note(f"Left out, because someone else changed them meanwhile: {len(items) - len(queued):,}.")
+        gaps.note(outbox_backlog.changed_note(len(items) - len(queued)))
     if not dry_run:
         operator.show_step(Step("See what is left to do.", ("status",)))
     result = {"dry_run": dry_run, "count": len(queued), "items": queued, "skipped": skipped, "outcome": _QUEUED}

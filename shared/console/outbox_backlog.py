@@ -30,6 +30,6 @@ def sending_plan(services: Services, names: Sequence[str]) -> Plan:
 
         changed = len(previewed) - skipped.total() - len(results.rows)
         if changed:
-            results.gaps.note(f"Left out, because someone else changed them meanwhile: {changed:,}.")
+            results.gaps.note(outbox_backlog.changed_note(changed))
 
     return Plan("Send", "outbox", run, destructive=False, shows_progress=True)

@@ -37,7 +37,7 @@ class MessageIds:
     partitions: frozenset[str] = frozenset()
     """Empty if the record names none. A batch or an edited message can have several."""
     candidates: frozenset[str] = frozenset()
-    """If it names no partition, the values among which that is known to be."""
+    """For an audit entry of release 0.10.0 or earlier, its search terms, one of which is the partition."""
 
     @property
     def all(self) -> frozenset[str]:
@@ -79,7 +79,7 @@ class NamedMessages:
 
     id: str
     everywhere: set[str] = field(default_factory=set)
-    """The keys of which `id` is the identity or the digest, which it is in every partition."""
+    """The keys that follow from `id` alone, because it is an identity or a key. They fit in every partition."""
     placed: set[tuple[str, str]] = field(default_factory=set)
     """The key and partition of each record that has `id`."""
     possible: set[tuple[str, str]] = field(default_factory=set)
@@ -131,6 +131,7 @@ def place_in(name: str) -> tuple[str, str] | None:
 
 
 def listed(partitions: Collection[str]) -> str:
+    """Format partitions for display, as `a, b and 3 more`."""
     return first_names(sorted(partitions), _MAX_LISTED)
 
 

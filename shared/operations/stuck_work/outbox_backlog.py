@@ -40,6 +40,10 @@ def skipped_note(skipped: Counter[str]) -> str:
     return f"These parked messages were skipped: {counts}. `outbox list` shows the next step for each."
 
 
+def changed_note(count: int) -> str:
+    return f"Left out, because someone else changed them meanwhile: {count:,}."
+
+
 async def send_all(services: Services, items: Sequence[Pending], audit: Audit | None) -> AsyncIterator[Pending]:
     """Queue these parked messages again, and yield each. One that someone else has changed since is left out.
 
