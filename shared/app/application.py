@@ -14,6 +14,7 @@ from azure.functions.decorators.function_app import DecoratorApi, Function, Func
 from ..host_rules.app_settings import connection_settings
 from ..telemetry import quiet_sdks
 from .checks.host_settings import log_host_warnings
+from .checks.outer_decorators import warn_of_outer_decorators
 from .checks.routes_and_schedules import host_problems
 from .checks.validation import SDK_DECORATOR, check_distinct
 from .configuration.settings import Connections, Service
@@ -148,6 +149,7 @@ class _Registry(ConsumerApi):
         for problem in host_problems(self, os.environ):
             self.runtime.mistakes.report(str(problem))
         log_host_warnings(self, os.environ)
+        warn_of_outer_decorators(declarations.handlers)
         supply_settlement(functions)
         GENERATED.update(dict.fromkeys(functions, declarations))
         BESIDE_ONCE.update(dict.fromkeys(own, declarations))

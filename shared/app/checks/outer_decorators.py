@@ -1,0 +1,44 @@
+"""Warns of a decorator above `@app.on_*`, which never runs.
+
+The app registers a handler before such a decorator wraps it. The only trace of the mistake is that the handler's name
+in its module is bound to the wrapper, so a handler that is defined inside a function or a class is not checked.
+"""
+
+import inspect
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+
+from ...idempotency.diagnostics.mistakes import warn_once
+from ..declarations import ConsumerDeclaration
+
+_NEVER_RUNS = (
+    "%s: A decorator above @app.on_%s never runs, so a permission check there lets everything through. "
+    "Move it below, directly above the `def`."
+)
+
+
+def warn_of_outer_decorators(declarations: Sequence[ConsumerDeclaration]) -> None:
+    registered = [declaration.handler for declaration in declarations]
+
+    for declaration in declarations:
+        with suppress(Exception):  # The name can be bound to any object, and a warning must not fail the app.
+            if _has_outer_decorator(declaration.handler, registered):
+                warn_once(_NEVER_RUNS, declaration.handler_name, declaration.trigger)
+
+
+def _has_outer_decorator(handler: Callable[..., object], registered: Sequence[object]) -> bool:
+    defined = inspect.unwrap(handler)
+    if not inspect.isfunction(defined):
+        return False
+
+    named = defined.__globals__.get(defined.__qualname__)
+    if not callable(named) or any(named is other for other in registered):
+        return False
+
+    innermost = inspect.unwrap(named, stop=lambda function: function is handler)
+    if innermost is handler:
+        return True
+
+    # A decorator without `functools.wraps` leaves a nested function that has a name of its own.
+    is_nested = inspect.isfunction(innermost) and "<locals>" in innermost.__qualname__
+    return is_nested and innermost.__name__ != defined.__name__

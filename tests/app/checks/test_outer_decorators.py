@@ -1,0 +1,80 @@
+"""Tests the warning about a decorator above `@app.on_*`. It never fails a strict app."""
+
+import sys
+from types import ModuleType
+
+import pytest
+
+from tests.support.logged_warnings import logged_warnings
+
+APP = """
+import functools
+import typing
+
+from shared.app import IdempotentApp, IdempotentBlueprint
+
+app = IdempotentApp(database="bank", strict=True)
+accounts = app.container("accounts", partition_key="/account")
+
+def queue(name, on=app, **options):
+    return on.on_queue(name, container=accounts, partition="account", **options)
+
+def wrapping(handler):
+    @functools.wraps(handler)
+    async def wrapper(message, work): ...
+    return wrapper
+
+def bare(handler):
+    async def wrapper(message: dict, work): ...
+    return wrapper
+
+class Proxy:
+    def __call__(self): ...
+    def __getattr__(self, name):
+        raise RuntimeError("It is not configured yet.")
+"""
+PAY = "async def pay(message: dict, work): ..."
+OTHER = "async def refund(message: dict, work): ..."
+WRONG = {
+    "above": ["@wrapping", "@queue('a')", PAY],
+    "above, without wraps": ["@bare", "@queue('a')", PAY],
+    "above and below": ["@wrapping", "@queue('a')", "@wrapping", PAY],
+    "a second message type": ["@queue('a', subject='R')", OTHER, "@wrapping", "@queue('a', subject='P')", PAY],
+    "on a blueprint": ["b = IdempotentBlueprint()", "@wrapping", "@queue('a', b)", PAY, "app.register_functions(b)"],
+}
+CORRECT = {
+    "below": ["@queue('a')", "@wrapping", PAY],
+    "below, without wraps": ["@queue('a')", "@bare", PAY],
+    "two sources": ["@queue('a', function_name='x')", "@queue('b')", PAY],
+    "one of two sources is wrapped": ["@queue('a', function_name='x')", "@wrapping", "@queue('b')", PAY],
+    "a decorator that only marks": ["@typing.final", "@queue('a')", PAY],
+    "registered by a call": [PAY, "queue('a')(wrapping(pay))"],
+    "a wrapper under another name": ["@queue('a')", PAY, "checked = wrapping(pay)"],
+    "a reused name": ["@queue('a', function_name='x')", PAY, "@queue('b')", "@bare", PAY],
+    "the name of a later function": ["@queue('a')", PAY, "def pay(): ..."],
+    "the name of a later value": ["@queue('a')", PAY, "pay = app.topic('payments')"],
+    "the name of a proxy": ["@queue('a')", PAY, "pay = Proxy()"],
+    "a partial": [PAY, "queue('a', function_name='x')(functools.partial(pay))"],
+    "a loop": ["for name in 'ab':", "  @queue(name, function_name=name)", "  @wrapping", f"  {PAY}"],
+}
+
+
+def warnings_of(lines, monkeypatch):
+    module = ModuleType("decorated_app")
+    monkeypatch.setitem(sys.modules, module.__name__, module)
+    with logged_warnings() as warnings:
+        exec(APP + "\n".join(lines), vars(module))  # noqa: S102
+        module.app.get_functions()
+    return warnings
+
+
+@pytest.mark.parametrize("lines", WRONG.values(), ids=WRONG)
+def test_a_decorator_above_gets_one_warning(lines, monkeypatch):
+    (warning,) = warnings_of(lines, monkeypatch)
+    assert warning.startswith("pay: A decorator above @app.on_queue never runs")
+    assert "Move it below" in warning
+
+
+@pytest.mark.parametrize("lines", CORRECT.values(), ids=CORRECT)
+def test_a_correct_program_gets_no_warning(lines, monkeypatch):
+    assert warnings_of(lines, monkeypatch) == []
