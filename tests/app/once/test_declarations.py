@@ -302,6 +302,67 @@ def test_a_skipping_trigger_without_retries_is_one_warning_also_in_a_strict_app(
     assert ["@app.retry" in warning for warning in warnings] == ([True] if skips and not retries else [])
 
 
+def storage(**options):
+    return lambda app: app.queue_trigger("events", "changes", "Storage", **options)
+
+
+def parsed(message): ...
+
+
+def read_with(parse):
+    return lambda message: parse(message).id
+
+
+IDENTITIES = {
+    "the id": (storage(), lambda message: message.id, "id"),
+    "a text trigger": (storage(data_type="string"), lambda message: ("tenant", str(message.id)), "id"),
+    "a queue's message id": (bus(), lambda message: message.message_id, "messageId"),
+    "a subscription's message id": (subscription(), lambda message: f"x-{message.message_id}", "messageId"),
+    "binary": (storage(data_type="binary"), lambda message: message.id, None),
+    "binary as an enum": (bus(data_type=func.DataType.BINARY), lambda message: message.message_id, None),
+    "the body": (storage(), lambda message: message.get_json()["id"], None),
+    "a model": (storage(), lambda message: parsed(message).id, None),
+    "a default argument": (storage(), lambda message, parse=parsed: parse(message).id, None),
+    "a keyword argument": (storage(), lambda message, *, parse=parsed: parse(message).id, None),
+    "a closure": (storage(), read_with(parsed), None),
+    "no code": (storage(), str, None),
+    "Event Grid": (lambda app: app.event_grid_trigger("events"), lambda event: event.id, None),
+}
+
+
+@pytest.mark.parametrize(("declare", "identity", "field"), IDENTITIES.values(), ids=IDENTITIES)
+def test_an_id_that_the_body_can_replace_is_one_warning_also_in_a_strict_app(declare, identity, field, caplog):
+    app = IdempotentApp(strict=True)
+
+    @declare(app)
+    @app.once("notify", identity=identity)
+    def notify(events): ...
+
+    app.get_functions()
+    connect_once(app)
+    warnings = [message for message in caplog.messages if message.startswith("notify")]
+    expected = f"has the field {field}."
+    assert [expected in text and 'data_type="binary"' in text for text in warnings] == ([True] if field else [])
+
+
+@pytest.mark.parametrize(
+    ("annotation", "count"), [(func.QueueMessage, 1), ("func.QueueMessage", 1), ("Order", 0), (None, 0)], ids=repr
+)
+def test_a_helper_gets_that_warning_only_if_it_takes_the_sdks_message(annotation, count, caplog):
+    def work(item): ...
+
+    work.__annotations__ = {"item": annotation} if annotation else {}
+    app = IdempotentApp(strict=True)
+    notify = app.once("notify", identity=lambda item: item.id)(work)
+
+    @storage()(app)
+    def read(events):
+        notify(events)
+
+    app.get_functions()
+    assert caplog.text.count("notify: identity= reads message.id") == count
+
+
 def test_a_function_that_does_not_use_once_gets_no_warning(caplog):
     assert warnings_about_caller(hub(cardinality="many"), caplog, retries=None, uses_once=False) == []
 
