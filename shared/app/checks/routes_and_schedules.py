@@ -10,11 +10,13 @@ from typing import Any
 from ...host_rules.app_settings import find_setting
 from ...host_rules.host_json import read_host_settings
 from ...host_rules.routes import InvalidRoute, Route, parse_template
-from ...host_rules.schedules import InvalidSchedule, parse_schedule
+from ...host_rules.schedules import Cron, InvalidSchedule, parse_schedule
+from ...transports.timer import Every
 from ..declarations import Declarations, Trigger
 from ..function_builders import builders_of, function_of
 from ..wiring.discovery import GENERATED, declarations_of
 from ..wiring.routing import routing_problems
+from .timer_intervals import warn_of_other_times
 
 _APP_SETTING = re.compile(r"%([^%]+)%")
 type _Binding = Mapping[str, Any]
@@ -41,14 +43,12 @@ def host_problems(app: object, environment: Mapping[str, str], folder: Path | No
     settings = read_host_settings(environment, folder)
     # Without host.json the prefix is unknown. An empty one accepts every route that any other accepts.
     prefix = "" if settings is None else settings.get("extensions:http:routeprefix", "api")
-    need_monitor = {
-        each.function_name for each in declarations.consumers.values() if not {"every", "due"} & each.options.keys()
-    }
+    options = {consumer.function_name: consumer.options for consumer in declarations.consumers.values()}
     problems: list[HostProblem] = []
     routes: dict[str, Route] = {}
     for name, trigger in _bindings(app, declarations):
         if trigger["type"] == "timerTrigger":
-            problems += _schedule_problems(name, str(trigger.get("schedule", "")), environment, name in need_monitor)
+            problems += _schedule_problems(name, str(trigger.get("schedule", "")), environment, options.get(name))
         elif trigger["type"] == "httpTrigger":
             route = Route.of(name, trigger)
             if problem := _route_problem(route, trigger["name"], prefix, routes):
@@ -105,8 +105,9 @@ def _route_problem(route: Route, trigger_name: str, prefix: str, loaded: Mapping
 
 
 def _schedule_problems(
-    name: str, declared: str, environment: Mapping[str, str], needs_monitor: bool
+    name: str, declared: str, environment: Mapping[str, str], options: Mapping[str, Any] | None
 ) -> Sequence[HostProblem]:
+    """`options` are those of `on_timer`, or None for a plain function."""
     text = _APP_SETTING.sub(lambda found: find_setting(environment, found[1]) or found[0], declared)
     if _APP_SETTING.search(text) or "@Microsoft." in text:  # Only Azure can resolve a Key Vault reference.
         return []
@@ -116,7 +117,13 @@ def _schedule_problems(
     except InvalidSchedule as error:
         return [HostProblem(name, f"{subject} is invalid, so the host disables the function. {error}")]
     problems = [HostProblem(name, f"{subject} is probably a mistake. {each}", False) for each in schedule.misreadings]
-    if needs_monitor and not schedule.is_monitored:
+    if options is None:
+        return problems
+
+    every = options.get("every")
+    if isinstance(every, Every) and isinstance(schedule, Cron) and schedule.is_monitored:
+        warn_of_other_times(name, schedule, every)
+    if not {"every", "due"} & options.keys() and not schedule.is_monitored:
         cause = "fires more than once a minute, so the host supplies no scheduled time and every run fails."
         problems.append(HostProblem(name, f"{subject} {cause} Pass every=Every(...) with the same interval."))
     return problems

@@ -18,6 +18,7 @@ from shared.idempotency.diagnostics.mistakes import LikelyMistake
 from shared.transports import service_bus
 from shared.transports.settlement import SettlementConverter
 from shared.transports.timer import Every
+from tests.support.logged_warnings import logged_warnings
 
 
 class Profile(BaseModel):
@@ -213,3 +214,56 @@ async def test_a_queue_function_needs_no_injection_under_the_classic_worker(monk
     assert list(inspect.signature(function.get_user_function()).parameters) == ["message"]
     await function.get_user_function()("message")
     assert (function.get_function_name(), calls) == ("suspect", [("message", "client")])
+
+
+DAY = timedelta(days=1)
+HOUR = timedelta(hours=1)
+
+
+def interval_warnings(schedule, every, monkeypatch):
+    monkeypatch.setenv("Morning", "0 0 6 * * *")
+    with logged_warnings() as warnings:
+        with_timer(schedule, strict=True, every=every).get_functions()
+    return warnings
+
+
+@pytest.mark.parametrize(
+    ("schedule", "every"),
+    [
+        ("0 0 * * * *", Every(HOUR)),
+        ("*/5 * * * *", Every(HOUR / 12)),
+        ("0 0 6 * * *", Every(DAY, -18 * HOUR)),
+        ("0 0 6 * * 1-5", Every(DAY, 6 * HOUR)),
+        ("0 */15 8-18 * * *", Every(HOUR / 4)),
+        ("*/10 * * * * *", Every(HOUR / 60)),
+        ("0 0 0 30 2 *", Every(DAY)),
+        ("01:00:00", Every(HOUR)),
+        ("%Morning%", Every(DAY, 6 * HOUR)),
+    ],
+)
+def test_an_interval_that_describes_the_schedule_gets_no_warning(schedule, every, monkeypatch):
+    assert interval_warnings(schedule, every, monkeypatch) == []
+
+
+@pytest.mark.parametrize(
+    ("schedule", "every", "right"),
+    [
+        ("0 0 6 * * *", Every(DAY), Every(DAY, 6 * HOUR)),
+        ("%Morning%", Every(DAY), Every(DAY, 6 * HOUR)),
+        ("0 30 2 * * Mon", Every(7 * DAY), Every(7 * DAY, 4 * DAY + 2.5 * HOUR)),
+        ("0 0 0 * * *", Every(HOUR), Every(DAY)),
+        ("0 0 * * * *", Every(DAY), Every(HOUR)),
+    ],
+)
+def test_a_wrong_interval_gets_a_warning_with_the_right_one(schedule, every, right, monkeypatch):
+    (warning,) = interval_warnings(schedule, every, monkeypatch)
+    advised = eval(warning.partition("Pass every=")[2].removesuffix("."))  # noqa: S307
+
+    assert advised == right
+    assert interval_warnings(schedule, advised, monkeypatch) == []
+
+
+@pytest.mark.parametrize(("schedule", "every"), [("0 0 0 1 * *", Every(30 * DAY)), ("0 */7 * * * *", Every(HOUR / 6))])
+def test_an_irregular_schedule_is_advised_to_have_no_interval(schedule, every, monkeypatch):
+    (warning,) = interval_warnings(schedule, every, monkeypatch)
+    assert "remove every=" in warning
