@@ -2,11 +2,12 @@
 
 import asyncio
 from copy import deepcopy
-from dataclasses import make_dataclass
+from dataclasses import dataclass, make_dataclass
+from typing import Any
 from uuid import uuid4
 
 import pytest
-from pydantic import BaseModel, create_model
+from pydantic import BaseModel, Field, RootModel, create_model
 
 from shared.idempotency import Create, Delete, PreconditionFailed, Replace, UnitOfWork, Upsert
 from shared.idempotency.diagnostics.mistakes import Mistakes, ReportingTo, warn_once
@@ -253,6 +254,55 @@ async def test_other_writes_get_no_warning_of_deleted_fields(store, stored, writ
 
 class Cart(BaseModel, extra="allow"):
     id: str
+
+
+class Address(BaseModel):
+    city: str = Field(alias="City")
+
+
+class Parcel(BaseModel, extra="allow"):
+    to: Address
+
+
+class Labels(RootModel[dict[str, str]]): ...
+
+
+@dataclass
+class Locker:
+    number: int
+
+
+SHORT = {"City": "Ghent"}
+FULL = {"City": "Ghent", "postcode": "9000"}
+NESTED = {
+    "a model": (FULL, Address(**FULL), "Address.postcode"),
+    "a changed model": (FULL, Address(City="Lisbon"), "Address.postcode"),
+    "a dataclass": ({"number": 1, "floor": 2}, Locker(1), "Locker.floor"),
+    "in a list": ([SHORT, FULL], [Address(**SHORT), Address(**FULL)], "Address.postcode"),
+    "in a dict": ({"ada@example.org": FULL}, {"ada@example.org": Address(**FULL)}, "Address.postcode"),
+    "in an open model": ({"to": FULL, "kg": 1}, Parcel(to=FULL, kg=1), "Address.postcode"),
+    "complete": (SHORT, Address(**SHORT), None),
+    "null": (SHORT | {"postcode": None}, Address(**SHORT), None),
+    "cleared": (FULL, None, None),
+    "a dict's key is removed": (FULL, SHORT, None),
+    "a root model's key is removed": (FULL, Labels(SHORT), None),
+    "another type": (FULL, Locker(1), None),
+    "an item is removed": ([{"id": "a", "note": "x"}, {"id": "b"}], [Cart(id="b")], None),
+}
+
+
+@pytest.mark.parametrize(("stored", "written", "lost"), NESTED.values(), ids=NESTED)
+async def test_a_nested_model_that_deletes_stored_fields_gets_the_warning_too(store, stored, written, lost, caplog):
+    await store.commit("1", [Create("ride", {"part": stored})])
+    model = create_model(f"Ride{uuid4().hex}", __base__=Cart, part=(Any, ...))
+    work = work_on(store)
+
+    with ReportingTo(Mistakes(strict=True)):
+        await work.get("ride")
+        work.replace(model(id="ride", part=written))
+
+    assert [f"it lacks: [{lost!r}]." in warning for warning in caplog.messages] == ([True] if lost else [])
+    assert len(work.operations) == 1
 
 
 @pytest.mark.parametrize(
