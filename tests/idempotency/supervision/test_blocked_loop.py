@@ -8,8 +8,9 @@ from datetime import timedelta
 
 import pytest
 
-from shared import Claims, Effect, Processed, TransientFailure
+from shared import Claims, Effect, Processed, State, TransientFailure
 from shared.idempotency.diagnostics.code_locations import blocking_line
+from shared.idempotency.diagnostics.mistakes import warn_once
 from shared.stores.memory import MemoryStore
 from tests.app.wiring.test_handler_threads import LONG, consumer_of, delivery
 
@@ -30,26 +31,52 @@ def mailer(calling, may_respond, deadline=timedelta(seconds=LONG), **options):
     return consumer_of(mail, effects=[Effect(name="mail", deadline=deadline)], **options)
 
 
-async def test_the_blocking_line_is_reported_with_the_remedy_while_it_blocks():
-    reported, warnings = threading.Event(), []
+@pytest.fixture
+def reported():
+    """Provide an event that is set by the first warning, and has the texts of all as `warnings`."""
+    event = threading.Event()
+    event.warnings = []
 
     def listen(record):
-        warnings.append(record.getMessage())
-        reported.set()
+        event.warnings.append(record.getMessage())
+        event.set()
 
+    warn_once.cache_clear()
+    logger = logging.getLogger("idempotency.configuration")
+    logger.addFilter(listen)
+    yield event
+    logger.removeFilter(listen)
+
+
+async def test_the_blocking_line_is_reported_with_the_remedy_while_it_blocks(reported):
     async def analyse(message: dict, work):
         return reported.wait(LONG)
 
-    logger = logging.getLogger("idempotency.configuration")
-    logger.addFilter(listen)
-    try:
-        assert await consumer_of(analyse).consume(delivery()) == Processed(True)
-    finally:
-        logger.removeFilter(listen)
-    (warning,) = warnings
+    assert await consumer_of(analyse).consume(delivery()) == Processed(True)
+    (warning,) = reported.warnings
     assert f".analyse, line {analyse.__code__.co_firstlineno + 1}" in warning
     assert "`def` instead of `async def`" in warning
     assert "asyncio.to_thread" in warning
+
+
+async def count(message: dict, work): ...
+
+
+def locate(message: dict) -> State:
+    return State({"id": "position"}, version=1)
+
+
+@pytest.mark.parametrize(("handler", "options"), [(count, {}), (locate, {"latest_state": True})])
+async def test_a_parse_function_that_blocks_is_reported_with_its_own_remedy(reported, handler, options):
+    def decode(delivery):
+        reported.wait(LONG)
+        return {"owner": "a"}
+
+    consumer = consumer_of(handler, parse=decode, **options)
+    assert await consumer.consume_all([delivery()]) == [Processed(None)]
+    (warning,) = reported.warnings
+    assert f".decode, line {decode.__code__.co_firstlineno + 1}" in warning
+    assert "a short timeout and no retries" in warning
 
 
 @pytest.mark.parametrize(
