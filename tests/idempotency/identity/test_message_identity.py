@@ -27,6 +27,7 @@ from shared.testing import Harness
 from shared.transports import http
 from shared.transports.cloud_events import deliveries_in
 from shared.transports.resubmission import as_first_sent, producer_properties, sent_again
+from tests.support.logged_warnings import logged_warnings
 from tests.support.receiver import STRUCTURED, Receiver, encoded, event, request
 
 BINARY = {f"ce-{name}": value for name, value in event().items()}
@@ -200,6 +201,29 @@ async def test_only_the_declared_fields_are_compared(fingerprint, first, second,
     assert await receiver.send(second) == ("Duplicate" if is_copy else "FingerprintMismatch")
     for changed in (None, Ignore("other")):
         assert await Receiver(store=receiver.store, fingerprint=changed).send(first) == "Duplicate"
+
+
+@pytest.mark.parametrize(
+    ("fingerprint", "items", "warning"),
+    [
+        (Include("shop", "/items/0/paid"), [{"paid": True}], "/items/0/paid in Include"),
+        (Include("items.0.paid"), [{"paid": True}], "/items/0/paid in Include"),
+        (Ignore("/items/0/at"), [{"at": 1}], "/items/0/at in Ignore"),
+        (Ignore("/items/sizes/1"), [{}, {"sizes": [7, 8]}], "/items/sizes/1 in Ignore"),
+        (Include("shop", "/items/paid"), [{"paid": True}], None),
+        (Ignore("/items/52"), [{}, {"52": "a field with a numeric name"}], None),
+        (Ignore("/items/52"), [[{"52": "in a nested array"}]], None),
+        (Ignore("/items/52"), [], None),
+        (Ignore("/items/0/at"), {"1": {"at": 1}}, None),
+    ],
+)
+async def test_an_array_index_in_a_path_gets_one_warning(fingerprint, items, warning):
+    receiver = Receiver(fingerprint=fingerprint)
+    with logged_warnings() as warnings:
+        outcomes = [await receiver.send({"shop": "s1", "items": items}) for _ in range(2)]
+
+    assert outcomes == ["Processed", "Duplicate"]
+    assert [warning in text and "Leave the index out" in text for text in warnings] == ([True] if warning else [])
 
 
 @pytest.mark.parametrize(
