@@ -297,7 +297,11 @@ async def test_a_decimal_result_is_an_exact_string():
     assert await consumer.consume(delivery()) == Processed("1.50")
 
 
-@pytest.mark.parametrize("result", [{1}, 2**60, float("nan"), "\ud800", "x" * 2_000_000], ids=range(5))
+SECRET = "pi_secret_1"
+UNSTORABLE = [{SECRET}, [SECRET, 2**60], [SECRET, float("nan")], SECRET + "\ud800", SECRET * 200_000]
+
+
+@pytest.mark.parametrize("result", UNSTORABLE, ids=range(5))
 @virtual_time
 async def test_an_unstorable_result_is_a_programming_error_and_the_call_stays_done(result):
     bench = EffectBench()
@@ -306,6 +310,8 @@ async def test_an_unstorable_result_is_a_programming_error_and_the_call_stays_do
         await consumer.consume(delivery())
     (claim,) = await bench.listed()
     assert (len(bench.done), claim.steps[0].state, await bench.alerts(consumer)) == (1, "invalid-result", [True])
+    assert claim.steps[0].result == f"<{type(result).__name__}>"
+    assert SECRET not in str(claim.document.body)
 
 
 @virtual_time
