@@ -2,9 +2,10 @@
 
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
-from contextlib import AsyncExitStack, asynccontextmanager
+from contextlib import AbstractContextManager, AsyncExitStack, asynccontextmanager
 from dataclasses import dataclass, replace
 from typing import Any, Self
+from unittest.mock import patch
 from uuid import uuid4
 
 from azure.eventhub import EventData
@@ -15,6 +16,7 @@ from azure.servicebus import ServiceBusReceivedMessage, ServiceBusReceiveMode
 from azure.servicebus.aio import ServiceBusClient, ServiceBusReceiver
 from azure_functions_runtime.bindings.datumdef import Datum
 
+from local.amqp.errors import AmqpError, Condition
 from local.broker import Service
 from local.event_hubs import EventHubs as LocalEventHubs
 from local.host.body_members import with_body_members
@@ -23,6 +25,7 @@ from local.host.listeners.sdk_messages import keep_encoded
 from local.host.wire import TypedData
 from local.host.worker.convert import to_library
 from local.service_bus import ServiceBus as LocalServiceBus
+from local.service_bus import encoding
 from shared.idempotency import Delivery, Destination, DestinationKind, Outgoing
 from shared.relay.brokers import Brokers
 from shared.relay.namespace import KeyedNamespace, Namespace
@@ -102,6 +105,7 @@ async def service_bus(kind: DestinationKind, azure: AzureServices | None) -> Asy
     """Yield a queue or topic in Azure, or on a new local broker."""
     keep_encoded()
     async with AsyncExitStack() as exits:
+        exits.enter_context(_refusing_binary_properties())
         broker = None if azure else await exits.enter_async_context(LocalServiceBus.serving(TOPOLOGY))
         place = azure.service_bus if azure else Place(KeyedNamespace(broker.connection_string), PREFIX)
         name, topic = f"{place.name}-{kind.value}", kind is DestinationKind.TOPIC
@@ -174,6 +178,19 @@ async def event_hub(azure: AzureServices | None) -> AsyncIterator[Target]:
             receive=receive,
             largest=largest,
         )
+
+
+def _refusing_binary_properties() -> AbstractContextManager[object]:
+    """Make the stand-in as strict as Service Bus. The one that users run accepts such a property."""
+    read_message = encoding.read_message
+
+    def read_strictly(encoded: bytes) -> object:
+        submission = read_message(encoded)
+        if any(isinstance(value, bytes) for value in submission.content.application_properties_map().values()):
+            raise AmqpError(Condition.MESSAGE_SIZE_EXCEEDED, "An application property is binary.")
+        return submission
+
+    return patch.object(encoding, "read_message", read_strictly)
 
 
 def brokers_of(namespace: Namespace) -> Brokers:

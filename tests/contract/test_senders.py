@@ -58,7 +58,7 @@ async def test_a_message_arrives_as_it_was_published(target: Target) -> None:
     assert (delivery.content_type, delivery.partition_key) == ("application/json", "1001")
     assert {name: delivery.properties[name] for name in properties} == properties
     assert [type(delivery.properties[name]) for name in properties] == [str, int, int, float, bool]
-    assert delivery.properties["raw"] == "/wA="  # the host delivers bytes as base64
+    assert delivery.properties["raw"] == "/wA="  # Service Bus gets this text, and the host makes it from a hub's bytes
 
 
 @assumes.order

@@ -53,6 +53,7 @@ def refusal(outcome):
         ("queue", {"message_id": "k" * 129}, "at most 128"),
         ("queue", {"properties": {"note": "д" * 17 * KB}}, "32 KB each"),
         ("topic", {"properties": dict.fromkeys("abc", b"x" * 22 * KB)}, "64 KB together"),
+        ("queue", {"properties": {"digest": b"x" * 24 * KB}}, "32 KB each"),  # as base64 text
         ("queue", {"subject": "s" * 65 * KB}, "64 KB together"),
     ],
 )
@@ -65,6 +66,7 @@ async def test_what_no_tier_accepts_is_rejected_at_once(kind, options, limit):
     [
         ("queue", dict.fromkeys(["session_id", "partition_key", "message_id"], "д" * 128)),
         ("queue", {"properties": {"n": "x" * (32 * KB - 1)}}),
+        ("queue", {"properties": {"digest": b"x" * 23 * KB}}),
         ("event_hub", {"properties": {"note": "x" * 70 * KB}}),
     ],
 )
