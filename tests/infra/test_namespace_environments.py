@@ -14,7 +14,7 @@ from tests.support.terminal import run_in
 from .namespace_owner import BUS, STREAMS, Owner
 from .resource_manager import HISTORY
 from .test_environments import advice, azure, checkout  # noqa: F401
-from .topologies import HUBS, QUEUES
+from .topologies import HUB, HUBS, QUEUES
 from .tree import ROOT
 
 GUIDE = "other-services.md"
@@ -78,6 +78,28 @@ def test_operators_get_the_ids_of_existing_namespaces_and_a_warning(azure, shop)
     azure[f"{azure.app('rg-dev')['id']}/config/appsettings/list"] = 403
     shop.run("azd hooks run postprovision")
     assert settings_file(shop).items() >= expected.items()
+
+
+@pytest.mark.parametrize(
+    ("groups", "consumers", "variables", "is_warned"),
+    [
+        ({"rates": "ab", "audit": ""}, ["rates/a", "rates/b"], {}, False),
+        ({"rates": "a", "scans": "a"}, [], {}, False),
+        ({"rates": "ab", "scans": "a"}, ["rates/a", "rates/b", "scans/a"], {}, True),
+        ({"rates": "ab"}, ["rates/a", "billing"], {}, True),
+        ({"rates": "ab"}, ["rates/a"], {}, True),
+        ({"rates": "ab"}, ["rates/a", "rates/b"], {"TRIAL": "True"}, True),
+    ],
+    ids=["two consumers", "one group each", "different counts", "name=", "another app's group", "trial"],
+)
+def test_provisioning_names_a_hub_on_which_no_alert_sees_a_stall(shop, groups, consumers, variables, is_warned):
+    hubs = {name: HUB | {"consumerGroups": list(letters)} for name, letters in groups.items()}
+    topology = {"eventHubs": hubs, "deployment": {"keys": {name: {} for name in consumers}}}
+    (shop.folder / "topology.json").write_text(json.dumps(topology))
+    shop.azd.set(**variables)
+
+    named = re.findall(r"consumer groups of (.*?), so they can miss a stopped consumer", shop.run("azd provision"))
+    assert named == (["rates"] if is_warned else [])
 
 
 def test_each_move_to_another_namespace_must_be_allowed(azure, shop):  # noqa: F811

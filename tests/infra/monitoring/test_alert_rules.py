@@ -11,7 +11,7 @@ from shared.idempotency import Busy, Duplicate, Processed, Reason, Refused, Reje
 from tests.support import examples
 from tests.support import listening as events
 
-from ..topologies import BANK
+from ..topologies import BANK, HUB
 from .azure_monitor import Workspace, deploy, platform_metric
 from .recording import MINUTE, START, Recording
 
@@ -258,6 +258,35 @@ def test_a_rule_fires_exactly_for_its_incidents(rules, rule):
 def test_a_rule_on_a_brokers_metrics_fires_exactly_for_its_incidents(rules, rule, case):
     period, rows = BROKER_CASES[rule][case]
     assert Workspace(rows).breaches(rules[rule], 120).get("namespace") == every_evaluation(period)
+
+
+@pytest.mark.parametrize(
+    ("consumers", "outgoing", "period"),
+    [
+        (["$Default", "billing"], ALWAYS * 4 + BEFORE * 4, (25, 120)),
+        (["$Default", "billing"], ALWAYS * 7 + BEFORE, (90, 120)),
+        (["$Default", "billing"], ALWAYS * 8, NEVER),
+        (["billing"], ALWAYS * 4, NEVER),
+        ([], ALWAYS * 4, NEVER),
+    ],
+    ids=["one of two stalls", "one of its four partitions stalls", "healthy", "an unused group", "no key records"],
+)
+def test_a_second_consumer_of_a_hub_does_not_hide_a_stall(consumers, outgoing, period):
+    hubs = BANK["eventHubs"] | {"rates": HUB | {"consumerGroups": ["$Default", "billing"]}}
+    keys = {f"rates/{group}": {} for group in consumers}
+    rules, _ = deploy(BANK | {"eventHubs": hubs, "deployment": BANK["deployment"] | {"keys": keys}})
+
+    breaches = Workspace(broker("EVENTHUB", ALWAYS * 4, outgoing)).breaches(rules["streams-fall-behind"], 120)
+    assert breaches.get("namespace") == every_evaluation(period)
+
+
+def test_hubs_with_different_numbers_of_consumers_raise_no_false_alarm():
+    hubs = {"rates": HUB | {"consumerGroups": ["$Default", "billing"]}, "scans": HUB}
+    keys = {name: {} for name in ("rates/$Default", "rates/billing", "scans/$Default")}
+    rules, _ = deploy(BANK | {"eventHubs": hubs, "deployment": BANK["deployment"] | {"keys": keys}})
+
+    only_scans_has_events = broker("EVENTHUB", ALWAYS, ALWAYS)
+    assert Workspace(only_scans_has_events).breaches(rules["streams-fall-behind"], 120) == {}
 
 
 @pytest.mark.parametrize("rule", ["streams-stand-still", "streams-fall-behind"])
