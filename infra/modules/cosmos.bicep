@@ -136,7 +136,7 @@ resource deleteLock 'Microsoft.Authorization/locks@2020-05-01' = if (lock) {
   name: 'kept'
   properties: {
     level: 'CanNotDelete'
-    notes: 'Deleting this account deletes the documents, and messages can be processed again.'
+    notes: 'Deleting this account deletes the documents, and messages can be processed again. If you remove this lock, restore it with azd provision --no-state.'
   }
 }
 

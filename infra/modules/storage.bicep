@@ -66,7 +66,7 @@ resource deleteLock 'Microsoft.Authorization/locks@2020-05-01' = if (lock) {
   name: 'kept'
   properties: {
     level: 'CanNotDelete'
-    notes: 'The tables of this account hold markers and business documents.'
+    notes: 'The tables of this account hold markers and business documents. If you remove this lock, restore it with azd provision --no-state.'
   }
 }
 

@@ -29,6 +29,8 @@ resource subscription 'Microsoft.ServiceBus/namespaces/topics/subscriptions@2024
       maxDeliveryCount: maxDeliveryCount
       requiresSession: requiresSession
       deadLetteringOnMessageExpiration: deadLetteringOnMessageExpiration
+      // Otherwise a message is dropped if a SQL filter fails for it, for example by comparing text with a number.
+      deadLetteringOnFilterEvaluationExceptions: true
     },
     empty(timeToLive) ? {} : { defaultMessageTimeToLive: timeToLive }
   )
