@@ -7,16 +7,20 @@ from importlib import import_module
 import azure.functions as func
 import pytest
 
+from tests.support.logged_warnings import logged_warnings
+
 from .pages import TUTORIAL, adds_to_tutorial, files_of, importable, load, runnable_pages, source_of
 
 PAGES = runnable_pages()
 
 
 @pytest.mark.parametrize("page", PAGES)
-def test_a_page_runs_and_its_apps_can_be_indexed(page):
-    for value in vars(load(page)).values():
-        if isinstance(value, func.FunctionApp):
-            assert all(function.get_trigger() for function in value.get_functions())
+def test_a_page_runs_and_its_apps_are_indexed_without_a_warning(page):
+    with logged_warnings() as warnings:
+        for value in vars(load(page)).values():
+            if isinstance(value, func.FunctionApp):
+                assert all(function.get_trigger() for function in value.get_functions())
+    assert warnings == []
 
 
 def test_all_guides_together_make_one_app():

@@ -25,6 +25,10 @@ _FILE_SERVER_ADDRESS = "127.0.0.1:8000"
 _DEV_SECONDS = 60
 _NEEDS_DEV = re.compile(r"^python |\bcurl\b|idempotent-consumers (?!init|topology)")
 _ONLY_READS = re.compile(r"idempotent-consumers (status|explain|doctor|[\w-]+ (list|get|show))\b")
+_TRAPS = re.compile(
+    "A decorator above|which the host replaces|every= does not describe|deletes the stored fields|has an array index"
+)
+"""Warnings that no example may cause. That of a blocked event loop is left out, because a busy machine can cause it."""
 _READY = r"Ready\. .*\n|The app is not running.*\n"
 
 
@@ -39,6 +43,8 @@ def follow(page, folder, environment):
                 pytest.fail(f"{step}\nThe real output is:\n{real}\n{dev}", pytrace=False)
             recorded[step] = real
             page.write_text(with_outputs(text, recorded))
+
+        assert not _TRAPS.findall(reader.dev_output()), reader.dev_output()
 
 
 class Reader(ExitStack):

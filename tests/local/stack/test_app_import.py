@@ -10,6 +10,7 @@ import pytest
 from local.stack import PartFailed
 from local.stack.app_import import check_set_at_import
 from local.stack.launcher import ROOT
+from tests.support import traps
 from tests.support.dev import Dev, running_dev
 
 APP = """
@@ -38,6 +39,27 @@ def write_app(folder, arguments="", ending=""):
     (folder / ".env").write_text(f"MapsKey=made-up-key\nCosmosConnection={REMOTE}\n")
 
 
+def run_stack(folder, monkeypatch, options, expected):
+    """Run the command that make runs until it prints `expected`, with a script for `func`. Return its output."""
+    (folder / "func").write_text("#!/bin/sh\necho func has started\nexec sleep 600\n")
+    (folder / "func").chmod(0o755)
+    monkeypatch.setenv("PATH", str(folder), prepend=os.pathsep)
+
+    command = [sys.executable, "-m", "local.stack", "--free-ports", "--app", folder, "--logs", folder / "logs"]
+    log = folder / "output"
+    with (
+        log.open("w") as output,
+        subprocess.Popen([*command, *options], cwd=ROOT, stdout=output, stderr=output) as stack,  # noqa: S603
+    ):
+        try:
+            if expected == STOPPED:
+                assert stack.wait(150) == 1
+            Dev(stack, log).until(expected)
+        finally:
+            stack.send_signal(signal.SIGINT)
+    return log.read_text()
+
+
 def test_dev_starts_with_an_ordinary_file_and_stops_the_app_once_it_overrides(tmp_path):
     write_app(tmp_path)
     with running_dev(tmp_path) as dev:
@@ -62,23 +84,16 @@ def test_dev_starts_with_an_ordinary_file_and_stops_the_app_once_it_overrides(tm
 )
 def test_a_clones_commands_check_the_import(tmp_path, monkeypatch, options, arguments, ending, expected):
     write_app(tmp_path, arguments, ending)
-    (tmp_path / "func").write_text("#!/bin/sh\necho func has started\nexec sleep 600\n")
-    (tmp_path / "func").chmod(0o755)
-    monkeypatch.setenv("PATH", str(tmp_path), prepend=os.pathsep)
-
-    command = [sys.executable, "-m", "local.stack", "--free-ports", "--app", tmp_path, "--logs", tmp_path / "logs"]
-    log = tmp_path / "output"
-    with (
-        log.open("w") as output,
-        subprocess.Popen([*command, *options], cwd=ROOT, stdout=output, stderr=output) as stack,  # noqa: S603
-    ):
-        try:
-            if expected == STOPPED:
-                assert stack.wait(150) == 1
-            Dev(stack, log).until(expected)
-        finally:
-            stack.send_signal(signal.SIGINT)
+    run_stack(tmp_path, monkeypatch, options, expected)
     assert expected != STOPPED or not {"func.log", "host.log"} & set(os.listdir(tmp_path / "logs"))
+
+
+def test_make_func_shows_each_start_up_warning_once(tmp_path, monkeypatch):
+    (tmp_path / "function_app.py").write_text(traps.APP)
+    (tmp_path / "host.json").write_text('{"version": "2.0"}')
+
+    output = run_stack(tmp_path, monkeypatch, ["--func"], "func has started")
+    assert traps.counts_in(output) == dict.fromkeys(traps.WARNINGS, 1)
 
 
 @pytest.mark.parametrize(

@@ -1,0 +1,58 @@
+"""An app with each mistake that is reported at start-up, and the texts by which a test recognises the warnings."""
+
+APP = """
+import functools
+from datetime import timedelta
+from typing import List
+
+import azure.functions as func
+from shared import Occurrence
+from shared.app import Every, IdempotentBlueprint
+
+app, blueprint = func.FunctionApp(), IdempotentBlueprint(database="bank", strict=True)
+accounts = blueprint.container("accounts", partition_key="/account")
+
+@blueprint.once("save", identity=str)
+def save(item): ...
+
+@blueprint.event_hub_message_trigger("events", "Hubs", "doors", cardinality="many")
+def read(events: List[func.EventHubEvent]) -> None:
+    for event in events:
+        save(event)
+
+@app.queue_trigger("message", "invoices", "AzureWebJobsStorage")
+def outside(message: func.QueueMessage) -> None:
+    save(message)
+
+@blueprint.queue_trigger("message", "copies", "AzureWebJobsStorage")
+@blueprint.blob_output("$return", "copies/latest", "AzureWebJobsStorage")
+@blueprint.once("copy", identity=lambda message: message.id, outputs="repeat")
+def copy(message: func.QueueMessage) -> str: ...
+
+def admins_only(handler):
+    @functools.wraps(handler)
+    async def checked(body, work): ...
+    return checked
+
+@admins_only
+@blueprint.on_http("accounts/{account}/refunds", container=accounts, partition="account")
+async def refund(body: dict, work): ...
+
+@blueprint.on_timer("0 0 6 * * *", name="interest", container=accounts, every=Every(timedelta(days=1)))
+async def interest(occurrence: Occurrence, work): ...
+
+app.register_functions(blueprint)
+"""
+WARNINGS = [
+    "read: Its batch trigger has no data_type",
+    "read: It has no retry policy",
+    "save: The trigger of outside is not on the same blueprint",
+    "copy: A blob that is bound to $return",
+    "copy: identity= reads message.id",
+    "refund: A decorator above @app.on_http never runs",
+    "interest: every= does not describe the times of the schedule",
+]
+
+
+def counts_in(output):
+    return {warning: output.count(warning) for warning in WARNINGS}
