@@ -29,6 +29,25 @@ async def test_each_product_has_its_own_version():
     assert prices == {"price-tea": 40, "price-coffee": 3}
 
 
+async def test_a_tenants_orders_have_their_own_counters_and_sessions():
+    harness = Harness(load("ordering.md").app)
+
+    async def change(tenant, order, revision, body=None):
+        session = f"{tenant}:order-{order}"
+        body = body or {"order_id": order, "revision": revision, "status": f"revision {revision}"}
+        outcome = await harness.send("order-changes", body, message_id=f"{session}/{revision}", session_id=session)
+        return getattr(outcome, "reason", type(outcome).__name__)
+
+    assert await change("acme", 7, 5) == "Processed"
+    assert await change("acme", 7, 4) == "Stale"
+    assert await change("acme", 7, 6, body=b"{") == Reason.MALFORMED
+    assert await change("acme", 7, 7) == Reason.BLOCKED
+
+    assert await change("acme", 8, 1) == "Processed"
+    assert await change("globex", 7, 1) == "Processed"
+    assert (await harness.get("tenants", "acme", "order-7"))["status"] == "revision 5"
+
+
 async def test_steps_are_applied_once_and_stop_at_an_unreadable_one():
     harness = Harness(load("ordering.md").app)
     for n, body in enumerate([{"step": "pick"}, {"step": "pack"}, b"{", {"step": "ship"}]):
