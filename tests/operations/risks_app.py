@@ -28,11 +28,13 @@ app = IdempotentApp(database="hotel", topology=Topology.from_json({"topics": TOP
 app.queue("mail")
 OPTIONS = COMMON | {"container": app.container("rooms", partition_key="/room")}
 VERSIONS = Versions("nights", entity="room")
+STRICT_VERSIONS = Versions("nights", entity="room", strict=True)
 
 app.on_queue("bookings", function_name="bookings", **OPTIONS)(book)
 app.on_queue("stays", function_name="stays", sessions=True, **OPTIONS)(book)
 app.on_queue("counted", function_name="counted", versions=VERSIONS, **OPTIONS)(book)
 app.on_queue("serial", function_name="serial", sessions=True, versions=VERSIONS, **OPTIONS)(book)
+app.on_queue("gapless", function_name="gapless", sessions=True, versions=STRICT_VERSIONS, **OPTIONS)(book)
 app.on_queue("typed", function_name="typed", sessions=True, subject="Booked", ignore="Ping", **OPTIONS)(book)
 app.on_event_hub("doors", name="doors", function_name="doors", **OPTIONS)(book)
 app.on_webhook("portal", function_name="portal", **OPTIONS)(book)

@@ -338,6 +338,16 @@ async def test_the_call_of_a_given_up_message_stays_listed_after_its_dead_letter
     assert await hotel.nights("1") == 0
 
 
+@pytest.mark.parametrize(("queue", "is_warned"), [("gapless", True), ("serial", False)])
+async def test_giving_up_a_strict_version_warns_that_later_ones_wait(hotel, queue, is_warned):
+    session = (await block(hotel, ServiceBusMessage(REFUSED, message_id="m"), queue=queue)).name
+    assert "strict versions" not in (await hotel.cli("sessions", "repair", session, "--dry-run")).out
+
+    for options in (["--dry-run"], WHY):
+        ran = await hotel.cli("sessions", "repair", session, "--without", "m", *options)
+        assert (ran.code, "Warning: The consumer has strict versions" in ran.out) == (0, is_warned)
+
+
 async def test_a_warning_is_not_lost_among_many_results(hotel, monkeypatch):
     monkeypatch.setattr("shared.cli.failed_messages._DETAILED", 1)
     names = [await dead_letter(hotel, "ids/s", message_id=id) for id in ("m1", "m2")]
