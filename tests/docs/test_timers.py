@@ -23,3 +23,14 @@ async def test_two_instances_run_before_and_after_downtime(name, ids):
         await asyncio.gather(harness.run_timer(name), harness.run_timer(name))
         await harness.advance(timedelta(days=3))
     assert sorted(each["id"] for each in await harness.documents("reports", name)) == ids
+
+
+async def test_each_tenant_is_charged_once_a_day_in_its_own_partition():
+    harness = Harness(load("timers.md").app, now=datetime(2026, 3, 3, 12, tzinfo=UTC))
+    await harness.seed("reports", "directory", {"id": "tenants", "ids": ["acme", "globex"]})
+    for hours in (1, 23, 1):
+        await asyncio.gather(harness.run_timer("fees"), harness.run_timer("fees"))
+        await harness.advance(timedelta(hours=hours))
+
+    balances = {each["tenantId"]: each["cents"] for each in await harness.documents("fees")}
+    assert balances == {"acme": 1000, "globex": 1000}
