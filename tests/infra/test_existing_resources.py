@@ -53,7 +53,8 @@ def test_the_templates_provision_what_is_described(template):
     size = {"maxSizeInMegabytes": 81920}
     assert deployment.of("/queues") == {"orders": RECEIVING | SENDING | off | size | {"requiresSession": False}}
     assert deployment.of("/topics") == {"events": SENDING | off | size | {"supportOrdering": True}}
-    assert deployment.of("topics/subscriptions") == {"eu": SUBSCRIPTION | {"requiresSession": False}}
+    added = {"requiresSession": False, "deadLetteringOnFilterEvaluationExceptions": True}
+    assert deployment.of("topics/subscriptions") == {"eu": SUBSCRIPTION | added}
     assert deployment.of("/rules") == {
         "$Default": {"filterType": "SqlFilter", "sqlFilter": {"sqlExpression": "1=0"}},
         "topology-default": {"filterType": "SqlFilter", "sqlFilter": {"sqlExpression": "1=0"}},
