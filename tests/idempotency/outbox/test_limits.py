@@ -15,6 +15,7 @@ from shared.relay.event_hubs import _event
 from shared.relay.service_bus import message_of
 from shared.testing import Harness, LikelyMistakeWarning
 from tests.support.counter import FIVE, delivery
+from tests.support.logged_warnings import logged_warnings
 
 from .test_publish import message, outgoing, published, publishing
 
@@ -53,7 +54,6 @@ def refusal(outcome):
         ("queue", {"message_id": "k" * 129}, "at most 128"),
         ("queue", {"properties": {"note": "д" * 17 * KB}}, "32 KB each"),
         ("topic", {"properties": dict.fromkeys("abc", b"x" * 22 * KB)}, "64 KB together"),
-        ("queue", {"properties": {"digest": b"x" * 24 * KB}}, "32 KB each"),  # as base64 text
         ("queue", {"subject": "s" * 65 * KB}, "64 KB together"),
     ],
 )
@@ -66,12 +66,23 @@ async def test_what_no_tier_accepts_is_rejected_at_once(kind, options, limit):
     [
         ("queue", dict.fromkeys(["session_id", "partition_key", "message_id"], "д" * 128)),
         ("queue", {"properties": {"n": "x" * (32 * KB - 1)}}),
-        ("queue", {"properties": {"digest": b"x" * 23 * KB}}),
         ("event_hub", {"properties": {"note": "x" * 70 * KB}}),
     ],
 )
 async def test_values_within_the_limits_are_published(kind, options):
     assert await publish(kind, strict=True, **options) == Processed(None)
+
+
+@pytest.mark.parametrize(
+    ("kind", "body_size", "digest_size", "count"),
+    [("queue", 0, 23 * KB, 0), ("queue", 0, 24 * KB, 1), ("topic", 230 * KB, 23 * KB, 1), ("event_hub", 0, 24 * KB, 0)],
+)
+async def test_bytes_that_are_too_large_only_as_text_get_a_warning(kind, body_size, digest_size, count):
+    with logged_warnings() as warnings:
+        outcome = await publish(kind, strict=True, size=body_size, properties={"digest": bytes(digest_size)})
+
+    assert outcome == Processed(None)
+    assert ["base64 text" in warning for warning in warnings] == [True] * count
 
 
 @pytest.mark.parametrize(
