@@ -18,18 +18,24 @@ REMOVED_BEFORE_KILL = 600
 
 
 class Dying(DeadLetters):
-    """Kills the process as soon as `REMOVED_BEFORE_KILL` messages have been removed."""
+    """Removes `REMOVED_BEFORE_KILL` messages, and kills the process instead of removing the next one.
+
+    A receive call can return fewer messages than requested, so a batch can end anywhere. The next removal is the first
+    moment at which a message has certainly been resent but not removed.
+    """
 
     async def open(self, letters: Sequence[FailedMessage], *, lock: bool) -> AsyncGenerator[Sequence[OpenMessage]]:
         begun, done = count(1), count(1)
+        removed_enough = asyncio.Event()
 
         def dying(opened: OpenMessage) -> OpenMessage:
             async def close(state: str, **options: bool) -> None:
                 if next(begun) > REMOVED_BEFORE_KILL:
-                    await asyncio.Event().wait()  # blocks until the process is killed
+                    await removed_enough.wait()
+                    os.kill(os.getpid(), signal.SIGKILL)
                 await opened.remove(state, **options)
                 if next(done) == REMOVED_BEFORE_KILL:
-                    os.kill(os.getpid(), signal.SIGKILL)
+                    removed_enough.set()
 
             return replace(opened, remove=close)
 
