@@ -133,6 +133,16 @@ async def test_all_skips_and_counts_those_that_need_a_decision(hotel):
     assert await queued(hotel) == names
 
 
+async def test_a_message_that_was_too_large_is_sent_by_its_name(hotel):
+    """Version 0.10.0 parked a message with a `bytes` property for that reason."""
+    await hotel.rooms.commit("1", [document("binary", parked=REFUSAL | {"reason": "TooLarge"})])
+
+    await hotel.cli.json("outbox", "send", "binary", *WHY)
+
+    assert await queued(hotel) == ["binary"]
+    assert (await hotel.rooms.read("1", "outbox-binary")).body["message"] == "kept"
+
+
 async def test_a_parked_message_of_an_ordered_destination_was_given_up(hotel):
     """Version 0.10.0 kept only the broker's refusal, and the relay parks nothing for such a destination."""
     outlets = hotel.services.runtime.relays["rooms"].outlets
