@@ -17,6 +17,7 @@ PLAIN = "echo --prefix=/usr"
 CONDA = '[ "$1" = create ] || exit 0; mkdir -p "$5/bin"; cp bin/python3.13 "$5/bin/python"'
 WITHOUT_NETWORK = f'[ "$1" = -c ] && {PLAIN}'
 ON_CONDAS_PYTHON = ["VENV=local/.run/optimised/venv", "PYTHON=CACHE/idempotent-consumers/python/bin/python"]
+DEFAULT_TESTS = "TESTS=--ignore=tests/manual --ignore=tests/distribution"
 
 
 def workflow(name):
@@ -60,8 +61,9 @@ def selected_files(arguments, files):
     ]
 
 
-def test_without_arguments_the_script_runs_everything(make_calls):
-    assert make_calls("") == [["test"], ["test-slow", "TESTS="]]
+@pytest.mark.parametrize(("arguments", "selection"), [("", DEFAULT_TESTS), ("tests", "TESTS=tests")])
+def test_only_the_run_for_a_release_includes_the_manual_and_the_distribution(make_calls, arguments, selection):
+    assert make_calls(arguments) == [["test"], ["test-slow", selection]]
 
 
 @pytest.mark.parametrize(
@@ -78,7 +80,7 @@ def test_without_arguments_the_script_runs_everything(make_calls):
 def test_only_the_slow_tests_move_to_an_optimised_python(make_calls, tmp_path, scripts, variables):
     for name, text in scripts.items():
         write_script(tmp_path / name, text)
-    assert make_calls("") == [["test"], ["test-slow", "TESTS=", *variables]]
+    assert make_calls("") == [["test"], ["test-slow", DEFAULT_TESTS, *variables]]
 
 
 def test_a_missing_zsh_is_installed_for_the_tests(make_calls, tmp_path):
