@@ -104,6 +104,8 @@ EVENT_PARTS = {"attributes": {"tenant": "t"}, "position_enqueued_at": START}
 UNICODE_MESSAGE = {"body": b"\xff\n", "subject": "Größe", "properties": {"città": "東京", "raw": b"\x00"}}
 BACKLOG = [f"step-{number}" for number in range(25)]
 """The ids that a blocked session waits for. The last five are in slots behind its fence."""
+VISITS = ("visit-1", "visit-2")
+"""The ids of two blocked sessions that share a partition."""
 URLS = ("http://localhost/api/pay?code=k", "http://localhost/api/pay?to=a&code=k")
 
 
@@ -309,6 +311,9 @@ class Program:
 
     def versioned(self, version, name="versions"):
         return self.consumer(name, versions=lib.Versions(lambda _: version))
+
+    def strictly_versioned(self, version):
+        return self.consumer("strict", versions=lib.Versions(lambda _: version, strict=True))
 
     def ordered(self, handler=nothing, name="line"):
         return self.consumer(name, handler, line=lib.Line(10))

@@ -16,6 +16,7 @@ RELEASES = (
     "fd0fcb57",
     "5b8ac02e",
     "52c8d261",
+    "7b3fb5a3",
 )
 HERE = Path(__file__).parent
 ROOT = HERE.parents[1]

@@ -9,15 +9,22 @@ from datetime import UTC, datetime
 import shared.idempotency as lib
 from shared.app import IdempotentApp
 
-app = IdempotentApp(database="retail")
-parcels = app.container("parcels", partition_key="/parcel")
-"""No other test app uses this container, so a sweep changes only this app's messages."""
-labels = app.queue("labels", when_refused=lib.WhenRefused.KEY_WAITS)
+
+def create_app(when_refused=lib.WhenRefused.KEY_WAITS):
+    app = IdempotentApp(database="retail")
+    # No other test app uses this container, so a sweep changes only this app's messages.
+    parcels = app.container("parcels", partition_key="/parcel")
+    labels = app.queue("labels", when_refused=when_refused)
+
+    @app.on_queue("parcels", container=parcels, partition="parcel", publishes=[labels])
+    async def print_label(message: dict, work: lib.UnitOfWork) -> None:
+        work.publish(labels.message(message["text"]))
+
+    return app
 
 
-@app.on_queue("parcels", container=parcels, partition="parcel", publishes=[labels])
-async def print_label(message: dict, work: lib.UnitOfWork) -> None:
-    work.publish(labels.message(message["text"]))
+app = create_app()
+parking_app = create_app(lib.WhenRefused.PARK)
 
 
 async def publish(runtime, text, parcel="waiting"):

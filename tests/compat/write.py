@@ -22,6 +22,7 @@ from program import (
     SAMPLE,
     START,
     URLS,
+    VISITS,
     Clock,
     Program,
     StoppedClock,
@@ -96,6 +97,11 @@ async def write(folder):
         await write_decorated(app)
         event = replace(PARKED["small"], consumer="webhook", discriminator="d")
         assert await lot.park(replace(event, delivery=replace(event.delivery, **REQUEST_PARTS)))
+    if SINCE_0_11:
+        await write_shared_partition(program)
+        await write_strict_counter(program)
+        await write_audit_partitions(app)
+        await write_given_up_outbox_message()
     if SINCE_0_3:
         await write_added_fields(program)
         await write_failures(program)
@@ -419,6 +425,46 @@ async def write_ended_wait():
         await relay.clock.sleep(600)
         await relay.sweep()
         await publish(runtime, "next", parcel="ended")
+
+
+async def write_shared_partition(program):
+    """Block two sessions of one partition, so that each has a document of its own and is on the roster."""
+    session = program.ordered(refuse, "tenant")
+    for visit in VISITS:
+        outcomes = [await deliver(session, f"{visit}/{step}", session_id=visit) for step in ("first", "second")]
+        assert list(map(word, outcomes)) == ["Refused", "Blocked"]
+
+
+async def write_strict_counter(program):
+    for version in (1, 2):
+        assert word(await deliver(program.strictly_versioned(version), f"v{version}")) == "Processed"
+
+
+async def write_audit_partitions(app):
+    async with audited(app, "two tenants' events", "Discarded", {}, "x:2", "batch", partitions=("acme", "birch")):
+        pass
+
+
+async def write_given_up_outbox_message():
+    """Park a refused message as `outbox give-up` does. It keeps the broker's description."""
+    from waiting_app import app, publish
+
+    from shared.app import Adapters, Runtime
+    from shared.operations.audit.trail import Audit
+    from shared.operations.environment.services import Services
+    from shared.operations.environment.target import Target
+    from shared.operations.stuck_work import outbox
+    from shared.relay.sender import SendingRefused, SendRefusal
+
+    refusal = SendingRefused(SendRefusal.REFUSED, "The queue is disabled.")
+    sender = SimpleNamespace(send=AsyncMock(side_effect=refusal), close=AsyncMock())
+    async with aclosing(Runtime(app, os.environ, Adapters(clock=Clock(), sender=lambda _: sender))) as runtime:
+        await publish(runtime, "unwanted", parcel="given-up")
+
+        services = Services(runtime, Target("release", os.environ))
+        [(_, refused)] = await runtime.relays["parcels"].store.unsent(START, START + timedelta(days=1))
+        name = refused.id.removeprefix(outbox.OUTBOX_PREFIX)
+        await outbox.give_up(services, name, Audit(services, "operator", "the parcel was cancelled"))
 
 
 def write_journal(folder):
