@@ -326,7 +326,7 @@ def _topology(invocation: Invocation, folder: Path, *, new_project: bool) -> tup
     except InvalidRequest as error:
         raise InvalidRequest(f"{FILE_NAME} was not generated. {error}") from error
     for warning in update.warnings:  # `init` writes the first key records, so `topology` would not repeat them all.
-        invocation.output.line(f"Warning: {warning}")
+        invocation.output.warn(warning, in_text=True)
     step = f"{FILE_NAME} is out of date. Run `{invocation.program} topology`."
     is_out_of_date = update.changes or update.binding_updates or update.lacks_defaults
     return update.text, step if is_out_of_date else None

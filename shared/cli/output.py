@@ -3,7 +3,7 @@
 import json
 import os
 import sys
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import TextIO
 
@@ -28,6 +28,8 @@ class Output:
     as_json: bool = False
     _stream: TextIO = field(default_factory=lambda: sys.stdout)
     _printed_json: bool = False
+    warnings: list[str] = field(default_factory=list)
+    """Every JSON document has these, so that a script need not search the text of a result."""
 
     def line(self, text: str = "") -> None:
         """Print one line without wrapping it. Line breaks in the text are escaped."""
@@ -48,6 +50,17 @@ class Output:
         """Print one line to standard error, even with --json."""
         click.echo(escaped(text), err=True)
 
+    def warn(self, text: str, *, in_text: bool = False) -> None:
+        """Add a warning to the JSON's `warnings`, and print it: `in_text`, or else once to standard error."""
+        is_new = text not in self.warnings
+        if is_new:
+            self.warnings.append(text)
+
+        if in_text:
+            self.paragraph("Warning: ", text)
+        elif is_new:
+            self.note(f"Warning: {text}")
+
     def table(self, columns: Sequence[str], rows: Iterable[Sequence[str]], *, optional: str = "") -> None:
         """Print a table. On a terminal its rows are fitted to the width; in a pipe each row is one line.
 
@@ -62,14 +75,14 @@ class Output:
         for line in lay_out(cells, self._width()):
             self.line(line)
 
-    def json(self, document: object) -> None:
-        """Print `document` as JSON if --json is set. Only the first call prints anything.
+    def json(self, document: Mapping[str, object]) -> None:
+        """Print `document` and the warnings so far as JSON, if --json is set. Only the first call prints anything.
 
         Dataclasses become JSON objects, without the fields that are declared with `repr=False`.
         """
         if self.as_json and not self._printed_json:
             self._printed_json = True
-            click.echo(json.dumps(document, default=plain, indent=2), self._stream)
+            click.echo(json.dumps({**document, "warnings": self.warnings}, default=plain, indent=2), self._stream)
 
     def error(self, message: str) -> None:
         """Print an error to standard error. With --json, also print it as JSON, unless JSON was already printed."""

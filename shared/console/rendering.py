@@ -14,6 +14,7 @@ from aiohttp.typedefs import Handler
 from jinja2 import Environment, PackageLoader, StrictUndefined
 from markupsafe import Markup
 
+from ..operations.environment.app_code import AppCode
 from ..operations.environment.target import Target
 from ..operations.errors import Gaps, InvalidRequest, ServiceUnavailable
 from ..operations.failed_messages.causes import cause_of
@@ -65,13 +66,17 @@ class Renderer:
     def page(
         self, request: web.Request, template: str, values: Mapping[str, Any], status: int = HTTPStatus.OK
     ) -> web.Response:
-        text = self._templates.get_template(template).render({"section": section_of(request), "gaps": Gaps(), **values})
+        values = {"section": section_of(request), "gaps": Gaps(), **values}
+        AppCode.current().report(values["gaps"])
+
+        text = self._templates.get_template(template).render(values)
         body = text.encode(errors="backslashreplace")
         return web.Response(body=body, content_type="text/html", charset="utf-8", status=status)
 
     @web.middleware
     async def explained(self, request: web.Request, handler: Handler) -> web.StreamResponse:
         """Middleware that renders an error page for a refused request or an unavailable service."""
+        AppCode.begin()
         try:
             return await handler(request)
         except (InvalidRequest, ServiceUnavailable) as error:

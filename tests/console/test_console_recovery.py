@@ -17,11 +17,11 @@ from shared.operations.failed_messages.dead_letters import DeadLetters
 from shared.operations.stuck_work import outbox
 from tests.operations.failed_messages.test_reopened_events import post, resubmit_edited
 from tests.operations.status.test_advice import uncommitted
-from tests.operations.status.test_status import REFUSAL
 from tests.support.browser import CHROMIUM, browser
 from tests.support.console import console, value_of  # noqa: F401
 from tests.support.hotel import booking
 from tests.support.hotel_failures import leases_ended, reject  # noqa: F401
+from tests.support.hotel_states import REFUSAL
 
 
 async def test_empty_pages_error_pages_and_aliases_name_the_target(console):

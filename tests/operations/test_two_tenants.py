@@ -30,11 +30,11 @@ from shared.operations.stuck_work import outbox
 from tests.console.test_console_sessions import page_with
 from tests.operations.environment.test_exported_connections import clean_shell, select_azd_environment  # noqa: F401
 from tests.operations.status.test_live import World
-from tests.operations.status.test_status import REFUSAL
 from tests.operations.stuck_work.test_session_repair import settle_next, working
 from tests.support.console import console_for, value_of
 from tests.support.hotel import booking
 from tests.support.hotel_failures import reject
+from tests.support.hotel_states import REFUSAL
 from tests.support.terminal import WHY, at_terminal, choices, with_reason
 
 APP = "tests.operations.tenants_app:app"
@@ -414,6 +414,7 @@ async def test_a_filter_selects_every_match_and_names_their_partitions(
     ran = await hotel.cli(section, action, f"--{option}", value, *WHY, "--json")
 
     assert (warning in preview, warning in ran.err, ran.code) == (warns, warns, 0)
+    assert any(warning in text for text in ran.json["warnings"]) == warns
     assert sorted(result["partitions"] for result in ran.json["results"]) == [["acme"], ["birch"]]
 
 

@@ -12,6 +12,7 @@ from azure.core.exceptions import AzureError, ClientAuthenticationError
 
 from ...idempotency import TransientFailure
 from ...network.http_client import client_session
+from .app_code import AppCode
 from .credential import NoToken
 from .services import Services
 from .target import Target, is_local
@@ -56,8 +57,9 @@ async def ask(services: Services, query: str, given: str = "") -> Sequence[Row]:
         raise NoTelemetry("not queried for local services")
     text = given + (_QUERIES / f"{query}.kql").read_text("utf-8")
     try:
-        async with asyncio.timeout(_TIMEOUT):
-            rows = await _rows(endpoint, id, None if is_stand_in else services.sign_in, text)
+        with AppCode.current().request():
+            async with asyncio.timeout(_TIMEOUT):
+                rows = await _rows(endpoint, id, None if is_stand_in else services.sign_in, text)
     except NoToken as error:
         raise NoTelemetry("needs `azd auth login` or `az login`") from error
     except ClientAuthenticationError as error:

@@ -9,6 +9,7 @@ from azure.servicebus.exceptions import MessagingEntityNotFoundError, ServiceBus
 from ...app import SettingsError
 from ...app.declarations import Trigger
 from ...idempotency import Reason
+from ..environment.app_code import AppCode
 from ..environment.consumer_names import consumer_meant
 from ..environment.services import Services, causes
 from ..errors import Gaps, InvalidRequest, ServiceUnavailable, choices
@@ -94,7 +95,7 @@ async def with_partitions(
 async def filter_warnings(
     source: FailedMessages, selection: Selection, messages: Sequence[FailedMessage], gaps: Gaps, *, discards: bool
 ) -> list[str]:
-    """Name the partitions if a filter has selected messages of several.
+    """Warn if a filter has selected messages of several partitions, or may have.
 
     A resubmission by cause is expected to span partitions, so only its filter by id is checked.
     """
@@ -103,13 +104,15 @@ async def filter_warnings(
         return []
 
     found = await with_partitions(source, messages, gaps)
-    if len({message.partitions for message in found if message.partitions}) < 2:
-        return []
-    partitions = {partition for message in found for partition in message.partitions}
-    return [
-        f"The filter selects messages of {len(partitions):,} partitions: {listed(partitions)}. To change only some of "
-        "the messages, select them by name."
-    ]
+    advice = "To change only some of the messages, select them by name."
+    if len({message.partitions for message in found if message.partitions}) > 1:
+        partitions = {partition for message in found for partition in message.partitions}
+        return [f"The filter selects messages of {len(partitions):,} partitions: {listed(partitions)}. {advice}"]
+
+    given_up = AppCode.current().given_up
+    if any((message.successor or message.consumer) in given_up for message in found):
+        return [f"The filter may span partitions, because not all of them could be read. {advice}"]
+    return []
 
 
 def _refuse_poison_queue(services: Services, selection: Selection) -> None:

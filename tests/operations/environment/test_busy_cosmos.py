@@ -13,14 +13,13 @@ from unittest.mock import patch
 
 import pytest
 from aiohttp import web
-from azure.servicebus import ServiceBusMessage
 
 from local.cosmos.faults import Fault, When
 from shared.app import Runtime, Service
 from shared.cli.group import COMMANDS
 from shared.cli.invocation import ExitCode
 from shared.console.pending_operations import OPERATIONS
-from shared.idempotency import Create, Doubtful, Replace, TransientFailure
+from shared.idempotency import Create, Doubtful, TransientFailure
 from shared.operations.doctor import database as database_checks
 from shared.operations.doctor.checks import Verdict, run_check
 from shared.operations.environment.services import Services
@@ -28,13 +27,23 @@ from shared.operations.environment.target import Target
 from shared.operations.errors import InvalidRequest, ServiceUnavailable
 from shared.operations.stuck_work import outbox
 from shared.stores.cosmos_paging import READ_SECONDS
-from tests.console.test_console_sessions import ROOM, SESSION, block, page_with, work
-from tests.operations.status.test_status import REFUSAL
+from tests.console.test_console_sessions import page_with
 from tests.operations.stuck_work.test_relist import CLAIMS
 from tests.support.clock import ManualClock
 from tests.support.console import console_for
 from tests.support.cosmos_proxy import cosmos_proxy
-from tests.support.hotel import booking
+from tests.support.hotel_states import (
+    SESSION,
+    blocked,
+    dead_letter,
+    given_up,
+    in_doubt,
+    parked,
+    processed,
+    refused,
+    unaccounted,
+    work,
+)
 from tests.support.terminal import Terminal
 
 
@@ -57,57 +66,10 @@ class FirstTries:
         return response
 
 
-# Each of these functions prepares a state, and returns the name by which an operator refers to it.
-
-
-async def processed(hotel):
-    await hotel.deliver(booking("1"), "m")
-    return "m"
-
-
-async def dead_letter(hotel):
-    await hotel.dead_letter(ServiceBusMessage(booking("1"), message_id="m"))
-    return "bookings:1"
-
-
-async def parked(hotel):
-    return await hotel.park(booking("1"), "m")
-
-
-async def blocked(hotel):
-    await block(hotel)
-    await hotel.rooms.commit(ROOM, [Create("fixed", {})])
-    return SESSION
-
-
-async def in_doubt(hotel):
-    await hotel.deliver(booking("1", fault="Uncertain"), "m")
-    return "m"
-
-
-async def unaccounted(hotel):
-    await hotel.deliver(booking("1", fault="Unaccounted"), "m")
-    return "m"
-
-
 async def unlisted(hotel):
     claim = CLAIMS["charged"]
     await hotel.rooms.commit("charged", [Create(claim["id"], claim, ttl=claim["ttl"])])
     return "charged"
-
-
-async def refused(hotel):
-    await hotel.deliver(booking("1", confirm=True), "m")
-    [late] = await outbox.find(hotel.services)
-    document = await hotel.rooms.read("1", late.stored.id)
-    await hotel.rooms.commit("1", [Replace(document.id, {**document.body, "refused": REFUSAL}, document.etag)])
-    return late.name
-
-
-async def given_up(hotel):
-    name = await refused(hotel)
-    await hotel.cli.json("outbox", "give-up", name, "--why", "Test")
-    return name
 
 
 # A row has the state, the request, a text of its result, and the numbers of commits and of sent messages.

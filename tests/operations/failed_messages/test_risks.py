@@ -296,9 +296,13 @@ async def assert_told(hotel, outputs, kind, text):
 async def test_the_dry_run_and_the_result_name_the_risk(hotel, tmp_path, arrange, kind, text):
     repair = await arrange(hotel)
     preview = await hotel.cli(*repair.words(tmp_path), "--dry-run")
+    script = await hotel.cli(*repair.words(tmp_path), "--dry-run", "--json")
     assert await resubmissions(hotel) == []
 
     result = await hotel.cli(*repair.words(tmp_path), *WHY, "--json")
+    for run in (script, result):
+        assert any(text in warning for warning in run.json["warnings"]) == (kind == WARNING)
+    assert ("Warning: " in preview.out + preview.err) == (kind == WARNING)
     assert preview.code == (kind == SKIPPED)
     assert result.code == (kind == SKIPPED or repair.section == "sessions")
     await assert_told(hotel, [preview.out, result.out], kind, text)

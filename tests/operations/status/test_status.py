@@ -18,6 +18,7 @@ from shared.operations.status.report import status
 from shared.operations.stuck_work import outbox
 from shared.stores.cosmos_errors import read_failure
 from tests.support.hotel import app, booking
+from tests.support.hotel_states import REFUSAL
 from tests.support.terminal import WHY, choices, with_reason
 
 
@@ -56,7 +57,6 @@ async def test_outbox_messages_are_grouped_and_their_next_steps_work(hotel):
 OWN = {"deployment": "hotel/Production", "target": "localhost/mail", "leases": "leases"}
 FOREIGN = OWN | {"deployment": "hotel/staging", "target": "localhost/mail-staging"}
 REDIRECTED = FOREIGN | {"target": OWN["target"]}
-REFUSAL = {"reason": "NotAllowed", "description": "No.", "at": "2026-01-31T12:00:00+00:00"}
 
 
 @pytest.mark.parametrize(
