@@ -6,7 +6,8 @@ off would make an app that reads a key at import fail every command. So the oper
 
 import os
 import re
-from collections.abc import Iterator, Mapping
+import sys
+from collections.abc import Collection, Iterator, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
@@ -17,7 +18,11 @@ from .target import Target
 
 _FILE_NAME = re.compile(r"\.env(\..+)?|.+\.env")
 _EXAMPLES = (".example", ".sample", ".template")
-_ASSIGNMENT = re.compile(r"^[ \t]*(?:export[ \t]+)?['\"]?([\w.:-]+)['\"]?[ \t]*=(.*)$", re.MULTILINE)
+_QUOTED = r"""[ \t]*(?:"(?:\\[\s\S]|[^"\\])*+"|'[^']*+')"""
+"""A quoted value can span lines. They must not be taken for names, which are printed."""
+_ASSIGNMENT = re.compile(rf"^[ \t]*(?:export[ \t]+)?['\"]?([\w.:-]+)['\"]?[ \t]*=((?:{_QUOTED})?.*)$", re.MULTILINE)
+_READERS = ("dotenv", "decouple", "dynaconf", "environ", "starlette.config")
+"""Modules that can read a .env file at any time, without changing `os.environ`. pydantic-settings uses the first."""
 _MAX_CHARACTERS = 2**20
 _NAMES_SHOWN = 20
 
@@ -35,11 +40,12 @@ class BeforeImport:
         """Return None for a local target. That includes one whose connections come from the .env file itself."""
         return cls(folder, dict(os.environ), dict(target.settings)) if target.is_deployed else None
 
-    def local_values(self) -> list[str]:
+    def local_values(self, hidden: Collection[str] = ()) -> list[str]:
         """Name the variables that have their value from a .env file, and not from the target.
 
         A variable that only the code sets has that value in Azure too. A shell or an editor can load the file before
-        the app does, so an unchanged variable counts if the file has its value.
+        the app does, so an unchanged variable counts if the file has its value. If the app has imported a reader of
+        such files, so does each variable that only the file has, except the `hidden` ones, which have their own error.
         """
         assignments: dict[str, str] = {}
         for file in _env_files(self.folder):
@@ -51,16 +57,21 @@ class BeforeImport:
                 return False
             return value != self.variables.get(name) or bool(value and value in assignments[name.upper()])
 
-        return sorted(name for name, value in os.environ.items() if is_local(name, value))
+        names = {name for name, value in os.environ.items() if is_local(name, value)}
+        if any(reader in sys.modules for reader in _READERS):
+            # A line of an unquoted key in base64 can end with "=", and would be printed as a name.
+            with_value = {name for name, value in assignments.items() if value.strip("= \t")}
+            names |= with_value - {name.upper() for name in (*os.environ, *hidden)}
+        return sorted(names)
 
 
-def dotenv_warnings(before: BeforeImport | None, target: Target) -> list[str]:
+def dotenv_warnings(before: BeforeImport | None, target: Target, hidden: Collection[str]) -> list[str]:
     """Return what to say before a handler runs in this process. It reads files."""
-    names = before.local_values() if before else []
+    names = before.local_values(hidden) if before else []
     if not names:
         return []
     return [
-        "The handler runs with these values from a .env file on this machine, which may not be the deployed ones: "
+        "The handler can run with these values from a .env file on this machine, which may not be the deployed ones: "
         f"{first_names(names, _NAMES_SHOWN)}. What it commits is final. To run without them, move that file away, and "
         "unset them if your shell has them. If the deployed app has one of these settings, supply it first. "
         f"{how_to_supply(target)}"

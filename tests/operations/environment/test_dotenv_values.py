@@ -1,7 +1,10 @@
 """No command runs a handler for a deployed target with a value from a .env file without saying so."""
 
+import asyncio
 import json
 import os
+import sys
+from importlib import import_module
 from pathlib import Path
 
 import pytest
@@ -12,7 +15,7 @@ from shared.operations.environment.services import Services
 from shared.operations.environment.target import Target
 from tests.support.console import console_for
 from tests.support.hotel import app, booking
-from tests.support.terminal import WHY, at_terminal
+from tests.support.terminal import WHY, at_terminal, run_in
 
 from .test_exported_connections import PROD, clean_shell, select_azd_environment  # noqa: F401
 
@@ -69,6 +72,18 @@ async def test_a_person_is_asked_and_a_script_is_warned_before_the_handler_runs(
     assert WARNING in script.out.partition("The handler runs.")[0]
 
 
+@pytest.mark.parametrize("reading", ['dotenv_values(".env")["FeeCents"]', '(load_dotenv(), os.environ["FeeCents"])[1]'])
+async def test_a_script_is_warned_if_the_handler_itself_reads_the_file(hotel, prod, tmp_path, reading):
+    code = CODE.replace("load_dotenv()", "from dotenv import dotenv_values").replace('"fee": FEE', f'"fee": {reading}')
+    (tmp_path / "function_app.py").write_text(code)
+
+    ran = await asyncio.to_thread(run_in, tmp_path, "replay", "bookings", "m.jsonl", *WHY, "--json")
+
+    assert await fee(hotel) == "1"
+    [warning] = ran.json["warnings"]
+    assert "FEECENTS" in warning
+
+
 async def test_a_command_that_runs_no_handler_is_quiet(hotel, prod, tmp_path):
     await hotel.dead_letter(ServiceBusMessage(booking("1"), message_id="m"))
     ran = await at_terminal(tmp_path, "dead-letters", "resubmit", "--all", *WHY, "--settings", prod)
@@ -109,9 +124,30 @@ def test_which_values_are_local(tmp_path, monkeypatch, file, shell, deployed, im
         monkeypatch.setenv("FEE", deployed or shell)
     before = BeforeImport.of(Target("prod", PROD | ({"FEE": deployed} if deployed else {})), tmp_path / "app")
 
+    monkeypatch.delitem(sys.modules, "dotenv", raising=False)
     if imported:
         monkeypatch.setenv("FEE", imported)
     assert before.local_values() == ["FEE"] * is_local
+
+
+@pytest.mark.parametrize(
+    ("text", "names"),
+    [
+        pytest.param("FEE=1\n", ["FEE"], id="only in the file"),
+        pytest.param("DEPLOYED=1\nHIDDEN=1\nEMPTY=\n", [], id="never taken from the file"),
+        pytest.param('KEY="first\nc2VjcmV0=\nuser=root\n"\nFEE=1', ["FEE", "KEY"], id="in double quotes"),
+        pytest.param("KEY='first\r\nuser=root\r\n'\r\nFEE=1", ["FEE", "KEY"], id="in single quotes"),
+        pytest.param('KEY="a \\" b\nuser=root"', ["KEY"], id="with an escaped quote"),
+        pytest.param("KEY=first\r\nc2VjcmV0==\r\n", ["KEY"], id="without quotes"),
+    ],
+)
+def test_a_reader_of_the_file_can_take_any_name_but_no_part_of_a_value_is_shown(tmp_path, monkeypatch, text, names):
+    (tmp_path / ".env").write_bytes(text.encode())
+    monkeypatch.setenv("DEPLOYED", "250")
+    before = BeforeImport.of(Target("prod", PROD | {"DEPLOYED": "250"}), tmp_path)
+
+    import_module("dotenv")
+    assert before.local_values(hidden=["Hidden"]) == names
 
 
 def test_a_local_target_needs_no_warning():
