@@ -4,6 +4,7 @@ import pytest
 
 from shared.idempotency.errors import exit_as_error
 from shared.idempotency.processing import pipeline
+from shared.idempotency.processing.hub_invocation import HubInvocation
 from shared.telemetry import logs
 from tests.support.effect_bench import run_virtually
 
@@ -47,8 +48,8 @@ async def run_only_if_all_are_identified(invocation, messages, failures, run=pip
 @pytest.mark.parametrize(
     ("owner", "name", "bug"),
     [
-        (pipeline.Invocation, "_first_unidentified", lambda _: None),
-        (pipeline.Invocation, "_run", run_only_if_all_are_identified),
+        (HubInvocation, "_first_unidentified", lambda _: None),
+        (HubInvocation, "_run", run_only_if_all_are_identified),
         (pipeline, "as_own_failure", exit_as_error),
         (logs, "tell", lambda _: None),
     ],
