@@ -14,6 +14,9 @@ from ..supervision.time_limit import Deadlines
 from .pipeline import Invocation
 from .process_state import ProcessState
 
+_PAUSE = 0.5
+"""Seconds to pause after a function of the app has taken even longer to fail."""
+
 
 class HubInvocation[M](Invocation[M]):
     """An invocation whose events all wait while one of them is unidentified."""
@@ -33,6 +36,11 @@ class HubInvocation[M](Invocation[M]):
         failures: dict[str, DeliveryState] = {}
 
         for state in states:
+            # With a slow failure for each event, the host would end the worker at `functionTimeout`.
+            if unidentified and self._config.clock.monotonic() >= self._deadlines.handlers:
+                self._unidentified.discard(state)
+                continue
+
             message = await self._identify(identifier, state)
             is_first = unidentified is None or self._positions[state] < self._positions[unidentified]
 
@@ -61,12 +69,19 @@ class HubInvocation[M](Invocation[M]):
                 state.wait_for(unidentified)
 
     async def _identify(self, identifier: Identifier[M], state: DeliveryState) -> PendingMessage | None:
+        """Identify an event, and remember if that fails. Pause after a slow failure."""
+        clock = self._config.clock
+        began = clock.monotonic()
         message = await super()._identify(identifier, state)
         if message:
             self._unidentified.discard(state)
-        else:
-            self._unidentified.add(state)
-        return message
+            return message
+
+        self._unidentified.add(state)
+        if state.own_failure and clock.monotonic() - began > _PAUSE:
+            # The next event's call will probably block the loop again, so let the worker's other functions run first.
+            await clock.sleep(_PAUSE)
+        return None
 
     def _first_unidentified(self) -> DeliveryState | None:
         """Return the first event whose identification has failed and will be retried."""

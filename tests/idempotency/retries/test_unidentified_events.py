@@ -3,6 +3,7 @@
 import asyncio
 import cProfile
 import pstats
+from contextlib import suppress
 from dataclasses import replace
 from datetime import timedelta
 from math import inf
@@ -252,3 +253,68 @@ async def test_a_batch_keeps_waiting_if_the_old_marker_of_a_recovered_event_cann
 
     assert raised.value.is_outage
     assert applied == []
+
+
+class Registry(LoopClock):
+    """A clock that also counts the time for which calls of a registry have blocked the event loop."""
+
+    def __init__(self, seconds_per_failure, down_until):
+        super().__init__()
+        self.blocked = 0
+        self.applied = []
+        self._seconds_per_failure = seconds_per_failure
+        self._down_until = down_until
+
+    def monotonic(self):
+        return super().monotonic() + self.blocked
+
+    def consumer(self, **options):
+        async def handler(message, work):
+            self.applied.append(message["n"])
+
+        def partition(_delivery):
+            if self.monotonic() < self._down_until:
+                self.blocked += self._seconds_per_failure
+                raise TransientFailure("The registry does not respond.")
+            return ORDER
+
+        return consumer_of(handler, partition=partition, stream=True, clock=self, **options)
+
+
+def batch_of(size):
+    return [Delivery(source="hub", message_id=str(n), body=b'{"n": %d}' % n) for n in range(size)]
+
+
+@pytest.mark.parametrize(("seconds_per_failure", "pause"), [(2, 0.5), (0.1, 0)])
+@virtual_time
+async def test_other_functions_run_after_each_slow_failure(seconds_per_failure, pause):
+    registry = Registry(seconds_per_failure, down_until=inf)
+    blocked_at_turns = set()
+
+    async def other_function():
+        while True:
+            await asyncio.sleep(0.2)
+            blocked_at_turns.add(registry.blocked)
+
+    other = asyncio.create_task(other_function())
+    with pytest.raises(TransientFailure):
+        await registry.consumer().consume_all(batch_of(20), patience=0)
+    other.cancel()
+
+    assert now() == pytest.approx(20 * pause)
+    assert len(blocked_at_turns) == (20 if pause else 0)
+
+
+@pytest.mark.parametrize("seconds_per_failure", [2.6, 10])
+@virtual_time
+async def test_slow_failures_do_not_take_a_batch_past_the_function_timeout(seconds_per_failure):
+    registry = Registry(seconds_per_failure, down_until=600)
+    consumer = registry.consumer(invocation_limit=270)
+
+    while not registry.applied:
+        began = registry.monotonic()
+        with suppress(TransientFailure):
+            await consumer.consume_all(batch_of(100))
+        assert registry.monotonic() - began < 300
+
+    assert registry.applied == list(range(100))
