@@ -3,6 +3,7 @@
 import asyncio
 import logging
 from datetime import UTC, datetime, timedelta
+from itertools import cycle
 from typing import Any
 
 import pytest
@@ -18,7 +19,9 @@ from shared.idempotency import (
     Rejected,
     StoredClaim,
     TransientFailure,
+    Uncertain,
     UnitOfWork,
+    open_claims,
     reconcile,
     resolve,
 )
@@ -286,6 +289,39 @@ async def test_a_provider_that_is_down_is_asked_only_a_few_times() -> None:
     assert (len(asked), len(told(bench))) == (5, 50)
 
 
+@virtual_time
+async def test_a_successful_look_up_resets_the_count_of_failures() -> None:
+    answers = cycle([False, True])
+
+    async def unreliable(_: str) -> Done:
+        if not next(answers):
+            raise TransientFailure("Status 503.")
+        return Done(None)
+
+    bench = EffectBench()
+    await reconcile(bench.memory, [await in_doubt(bench, 50, unreliable)])
+    assert len(await unresolved(bench)) == 25
+
+
+@pytest.mark.parametrize("awaits", [0, 1, 3])
+async def test_a_clock_that_jumps_in_sleep_does_not_use_up_the_run(awaits) -> None:
+    async def look_up(_: str) -> Done:
+        for _ in range(awaits):
+            await asyncio.sleep(0)
+        return Done(None)
+
+    bench, provider = Bench(), Provider()
+    for number in range(10):
+        await left_behind(bench, provider, message_id=f"m{number}")
+    bench.clock.advance(3600)
+    consumer = paying(bench, provider, look_up=look_up)
+
+    await reconcile(bench.memory, [consumer])
+
+    claims = [claim async for claim in open_claims(bench.consumer(store=bench.memory))]
+    assert [step.state for claim in claims for step in claim.steps] == ["done"] * 10
+
+
 @pytest.mark.parametrize("limit", ["updates", "an outage of the store"])
 @virtual_time
 async def test_a_claim_that_was_not_updated_is_still_reported(monkeypatch, limit) -> None:
@@ -342,3 +378,17 @@ async def test_only_the_oldest_claims_without_a_call_are_logged(caplog) -> None:
             logs.tell(event)
     expected = {f"harmless-{number}" for number in range(20)} | {f"m{number}" for number in range(25)}
     assert {record.messageId for record in caplog.records} == expected
+
+
+@virtual_time
+async def test_a_claim_that_needs_a_person_is_logged_even_without_a_call(monkeypatch) -> None:
+    monkeypatch.setattr(reconciliation, "_MOST_LOGGED", 0)
+    bench = EffectBench()
+    consumer = await in_doubt(bench, 1, None)
+    [claim] = await bench.listed()
+    await claim.rewrite(bench.memory, {}, Uncertain("The outcome of the call is unknown."))
+
+    await reconcile(bench.memory, [consumer])
+
+    [event] = [event for event in bench.events if isinstance(event, ClaimLeft)]
+    assert (event.needs_a_person, event.is_logged) == (True, True)
