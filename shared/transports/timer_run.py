@@ -59,9 +59,11 @@ class TimerRun[M]:
         self._longest_calls: dict[str, float] = {}
         """The seconds of each effect's longest call."""
 
-        if self._limit and consumer.effects:
+        if self._limit and isinstance(consumer, IdempotentConsumer) and consumer.effects:
             # A copy shares the consumer's state, which `dataclasses.replace` would build anew.
             self._consumer = copy.copy(consumer)
+            if hasattr(consumer, "__dict__"):  # `copy` leaves out a subclass's attributes that are no fields.
+                object.__setattr__(self._consumer, "__dict__", vars(consumer))
             object.__setattr__(self._consumer, "around_call", self._timing_call)
 
     async def process(self, delivery: Delivery, patience: float) -> Outcome | None:
