@@ -7,6 +7,7 @@ from dataclasses import InitVar, dataclass, field
 from datetime import UTC, date, datetime, timedelta
 from decimal import Decimal
 from enum import Enum, StrEnum
+from inspect import signature
 from pathlib import PurePosixPath
 from typing import Annotated, Any, Literal, NamedTuple, TypedDict
 from uuid import UUID, uuid4
@@ -284,7 +285,7 @@ class Stamped:
     [
         (Hidden(), {"Hidden.fee", "Hidden.rules", "Login.pin"}),
         (Closed(), {"Closed.total"}),
-        (Open(), {"Open.total"}),
+        (Open(), set()),
         (Extras(pin=SecretStr("4711")), {"Extras.model_extra"}),
         (Swapped(), {"Swapped.a", "Swapped.b"}),
         (Envelope(payload=Dog()), {"Envelope.payload"}),
@@ -297,6 +298,17 @@ class Stamped:
 )
 def test_a_report_names_the_class_and_the_field_even_if_this_instance_hides_the_fault(model, fields):
     assert reported(model) == fields
+
+
+@pytest.mark.skipif("exclude_if" not in signature(computed_field).parameters, reason="This pydantic is too old.")
+def test_a_computed_field_that_can_be_excluded_is_reported_in_an_open_model():
+    class Cart(BaseModel, extra="allow"):
+        @computed_field(exclude_if=lambda discount: not discount)
+        def discount(self) -> int:
+            return 5
+
+    [report] = problems_of(Cart())
+    assert report.startswith("Cart.discount is a computed field with exclude_if")
 
 
 class Labelled(TypedDict):
