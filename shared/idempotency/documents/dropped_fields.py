@@ -4,10 +4,10 @@ Even a strict app only warns and commits, because an older model must still work
 the handler has read can be compared.
 """
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import fields, is_dataclass
-from typing import Any
+from typing import Any, Literal, get_args, get_origin, get_type_hints
 
 from ..diagnostics.mistakes import warn_once
 from ..storage.serialization import to_json
@@ -15,6 +15,8 @@ from ..storage.store import Body
 
 type _Shape = frozenset[str]
 """The field names of a JSON object."""
+type _Literal = Sequence[object]
+"""The JSON values that a `Literal` field allows."""
 
 _DROPS_FIELDS = (
     "Writing a %s deletes the stored fields that it lacks: %s. To keep them, declare them, or read the document into a "
@@ -43,31 +45,52 @@ def warn_of_dropped_fields(model: object, written: Body, current: Body, replacea
 
 def _dropped_by_nested_models(model: object, written: Body, current: Body) -> set[str]:
     """Name each field as `Model.field`. A path could contain a dict's keys, which are data."""
-    losses = {loss for field, value in written.items() for loss in _losses(value, current.get(field))}
-    if not losses:
+
+    def losses(literals: Sequence[_Literal]) -> set[tuple[_Shape, str]]:
+        return {loss for field, value in written.items() for loss in _losses(value, current.get(field), literals)}
+
+    if not losses(()):
         return set()
 
     # The JSON does not show which objects were dicts, whose keys a handler may remove on purpose. So an object counts
     # only if one of the models has the same shape.
     examples = {type(nested): nested for nested in _closed_models(model)}
     model_names = {_shape_of(example): kind.__name__ for kind, example in examples.items()}
-    return {f"{model_names[shape]}.{field}" for shape, field in losses if shape in model_names}
+    literals = [literal for kind in examples for literal in _literals_of(kind)]
+    return {f"{model_names[shape]}.{field}" for shape, field in losses(literals) if shape in model_names}
 
 
-def _losses(written: object, stored: object) -> Iterator[tuple[_Shape, str]]:
+def _losses(written: object, stored: object, literals: Sequence[_Literal]) -> Iterator[tuple[_Shape, str]]:
     """Yield the shape of each written object that lacks a stored field, with that field."""
     if isinstance(written, list) and isinstance(stored, list):
         for written_item, stored_item in zip(written, stored, strict=False):
-            yield from _losses(written_item, stored_item)
+            yield from _losses(written_item, stored_item, literals)
 
-    elif isinstance(written, dict) and isinstance(stored, dict):
+    elif isinstance(written, dict) and isinstance(stored, dict) and not _has_other_tag(written, stored, literals):
         lost = [field for field in stored.keys() - written.keys() if stored[field] is not None]
         may_be_another_type = any(value and field not in stored for field, value in written.items())
         if lost and not may_be_another_type:
             yield from ((frozenset(written), field) for field in lost)
 
         for field, value in written.items():
-            yield from _losses(value, stored.get(field))
+            yield from _losses(value, stored.get(field), literals)
+
+
+def _has_other_tag(written: Body, stored: Body, literals: Sequence[_Literal]) -> bool:
+    """Whether the stored object is another member of a union, because a `Literal` field does not allow its value."""
+    return any(
+        written[field] in allowed and stored[field] not in allowed
+        for allowed in literals
+        for field in written.keys() & stored.keys()
+    )
+
+
+def _literals_of(kind: Any) -> list[_Literal]:
+    annotations = [field.annotation for field in getattr(kind, "model_fields", {}).values()]
+    if is_dataclass(kind):
+        with suppress(NameError):  # An annotation can name a class that is defined in a function.
+            annotations = list(get_type_hints(kind).values())
+    return [list(map(to_json, get_args(hint))) for hint in annotations if get_origin(hint) is Literal]
 
 
 def _closed_models(value: Any) -> Iterator[object]:

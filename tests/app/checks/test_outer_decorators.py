@@ -52,6 +52,12 @@ CORRECT = {
     "a wrapper under another name": ["@queue('a')", PAY, "checked = wrapping(pay)"],
     "a reused name": ["@queue('a', function_name='x')", PAY, "@queue('b')", "@bare", PAY],
     "the name of a later function": ["@queue('a')", PAY, "def pay(): ..."],
+    "the name of a nested function's twin": [
+        "@queue('a')",
+        PAY,
+        "def build():\n  def pay(): ...\n  return pay",
+        "pay = build()",
+    ],
     "the name of a later value": ["@queue('a')", PAY, "pay = app.topic('payments')"],
     "the name of a proxy": ["@queue('a')", PAY, "pay = Proxy()"],
     "a partial": [PAY, "queue('a', function_name='x')(functools.partial(pay))"],

@@ -3,7 +3,7 @@
 import asyncio
 from copy import deepcopy
 from dataclasses import dataclass, make_dataclass
-from typing import Any
+from typing import Any, Literal
 from uuid import uuid4
 
 import pytest
@@ -272,6 +272,19 @@ class Locker:
     number: int
 
 
+class Cash(BaseModel):
+    kind: Literal["cash"] = "cash"
+
+
+@dataclass
+class Shipping:
+    kind: "Literal['shipping']" = "shipping"
+
+
+class Payment(BaseModel):
+    state: Literal["open", "paid"]
+
+
 SHORT = {"City": "Ghent"}
 FULL = {"City": "Ghent", "postcode": "9000"}
 NESTED = {
@@ -287,6 +300,10 @@ NESTED = {
     "a dict's key is removed": (FULL, SHORT, None),
     "a root model's key is removed": (FULL, Labels(SHORT), None),
     "another type": (FULL, Locker(1), None),
+    "another member of a union": ({"kind": "card", "last4": "4242"}, Cash(), None),
+    "the same member of a union": ({"kind": "cash", "till": 2}, Cash(), "Cash.till"),
+    "a union's item is removed": ([{"kind": "item", "sku": "A"}, {"kind": "shipping"}], [Shipping()], None),
+    "another value of one Literal": ({"state": "open", "cents": 5}, Payment(state="paid"), "Payment.cents"),
     "an item is removed": ([{"id": "a", "note": "x"}, {"id": "b"}], [Cart(id="b")], None),
 }
 
