@@ -18,6 +18,7 @@ from shared.transports.webhooks import MAX_REQUEST_BYTES, parked_deliveries
 from tests.support.clock import ManualClock
 from tests.support.http_requests import problem_in
 from tests.support.http_shop import Shop
+from tests.support.logged_warnings import logged_warnings
 from tests.support.receiver import STRUCTURED, Receiver, encoded, event, request
 
 GRID = {"id": "g", "topic": "/s", "eventType": "t", "eventTime": "2026-01-31T12:00:00Z", "data": {}}
@@ -127,6 +128,16 @@ async def test_a_failed_signature_check_stores_nothing():
     for verify in (no, lambda _: None, lambda _: "wrong signature", GitHubSignature("s"), StripeSignature("s")):
         assert await receiver.post(request(event()), verify=verify) == 401
     assert (receiver.events, receiver.parked) == ([], {})
+
+
+@pytest.mark.parametrize(("verdict", "is_reported"), [({"iban": "DE89"}, True), (False, False), ("", False)])
+async def test_a_signature_check_that_returns_the_payload_is_reported_once(verdict, is_reported):
+    receiver = Receiver()
+    with logged_warnings() as warnings:
+        assert [await receiver.post(request(event()), verify=lambda _: verdict) for _ in range(2)] == [401, 401]
+
+    assert sum("returned a dict instead of True" in warning for warning in warnings) == is_reported
+    assert not any("DE89" in warning for warning in warnings)
 
 
 def test_githubs_published_example():
