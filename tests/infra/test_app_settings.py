@@ -1,8 +1,11 @@
 """Tests the app settings that the templates give the function app."""
 
 import re
+from types import SimpleNamespace
 
 import pytest
+
+from local.stack.monitor import Monitor
 
 from .tree import ROOT, at, files
 
@@ -32,6 +35,13 @@ PROPERTIES_NOT_ON_FLEX = [
     "vnetBackupRestoreEnabled", "vnetContentShareEnabled", "vnetImagePullEnabled", "vnetRouteAllEnabled",
     "windowsFxVersion",
 ]  # fmt: skip
+
+
+def test_djangos_instrumentation_is_off_in_azure_as_in_a_local_run():
+    name = "OTEL_PYTHON_DISABLED_INSTRUMENTATIONS"
+    local = Monitor(SimpleNamespace(base="http://127.0.0.1:1"), ROOT, ROOT).settings()
+    assert SETTINGS[name] == local[name]
+    assert "django" in local[name].split(",")
 
 
 def test_telemetry_settings_match_the_reference_table():
