@@ -13,6 +13,7 @@ from azure.functions.decorators.function_app import DecoratorApi, Function, Func
 
 from ..host_rules.app_settings import connection_settings
 from ..telemetry import quiet_sdks
+from ..telemetry.logging_setup import enable_loggers
 from .checks.host_settings import log_host_warnings
 from .checks.outer_decorators import warn_of_outer_decorators
 from .checks.routes_and_schedules import host_problems
@@ -132,6 +133,7 @@ class _Registry(ConsumerApi):
         """
 
     def _generate(self, *, qualify_timers: bool = False) -> list[FunctionBuilder]:
+        enable_loggers()
         declarations = self.declarations
         _check_complete(declarations, declarations.consumers)
         if declarations.topology_file and declarations.drift:

@@ -23,6 +23,7 @@ from ..operations.errors import InvalidRequest
 from ..operations.project.clone import is_clone
 from ..operations.project.key_changes import compare_keys
 from ..operations.project.renamed_sources import with_copies
+from ..telemetry.logging_setup import LOGGER_NAME_SETTING, hidden_records_warning
 from .dev_functions import declaring, plain_function_plan
 from .invocation import Invocation
 from .main import reduce_garbage_collection
@@ -49,10 +50,14 @@ def _load_app() -> Any:
 def _plan_for_core_tools(program: str) -> dict[str, Any]:
     """Add the warnings that a worker logs while it imports and indexes the app, because Core Tools discards them."""
     logged = _LoggedWarnings()
-    logging.getLogger().addHandler(logged)
+    for name in ("", "idempotency"):  # The app may remove the root logger's handlers.
+        logging.getLogger(name).addHandler(logged)
     logging.captureWarnings(True)
+    has_exporter = _add_exporter()
 
     app = _load_app()
+    if has_exporter and (warning := hidden_records_warning()):
+        logged.lines.append(warning)
     plan = _plan(app, program)
     if isinstance(app, FunctionRegister):  # For hand-wired consumers, `app` is only their declarations.
         try:
@@ -66,6 +71,17 @@ def _plan_for_core_tools(program: str) -> dict[str, Any]:
             "`.venv/bin/idempotent-consumers dev --no-host`."
         )
     return plan | {"warnings": list(dict.fromkeys([*plan["warnings"], *logged.lines]))}
+
+
+def _add_exporter() -> bool:
+    """Add the exporter's handler as the worker does, and return whether that worked. It sends nothing from here."""
+    try:
+        from opentelemetry.instrumentation.logging.handler import LoggingHandler
+    except ImportError:  # OpenTelemetry's modules for logs are not stable yet.
+        return False
+
+    logging.getLogger(os.environ.get(LOGGER_NAME_SETTING)).addHandler(LoggingHandler())
+    return True
 
 
 def _second_copy(folder: Path) -> Path | None:

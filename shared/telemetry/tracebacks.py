@@ -14,6 +14,7 @@ from types import TracebackType
 from ..idempotency import ClaimLeft, DeliveryEnded, Event, Held, Reason, Rejected, Retrying, TransientFailure, once
 from ..idempotency.diagnostics.code_locations import is_own, place_of
 from ..idempotency.diagnostics.exception_text import is_library_error, logs_tracebacks
+from ..idempotency.diagnostics.log_fields import log_with_fields
 from .bounded import bounded_id
 
 EVENT = "HandlerRaised"
@@ -100,4 +101,5 @@ def _log_once(report: _Report) -> None:
         "key": report.key or "",
         "messageId": report.message_id or "",
     }
-    _logger.error("%s: %s raised an exception\n%s", report.consumer, report.culprit, report.text, extra=fields)
+    message = "%s: %s raised an exception\n%s"
+    log_with_fields(_logger, logging.ERROR, fields, message, report.consumer, report.culprit, report.text)

@@ -7,6 +7,7 @@ from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 
 from ..clock import Clock
+from ..diagnostics.log_fields import log_with_fields
 from ..state.delivery_state import DeliveryState
 from .history import RecordName, record_name
 
@@ -80,11 +81,13 @@ class Stalls:
 
         held = f"all sessions that this worker can take ({sessions})" if sessions else "a hub partition"
         with suppress(Exception):  # A broken log handler must not fail a message.
-            _logger.warning(
+            log_with_fields(
+                _logger,
+                logging.WARNING,
+                {"event": "Stalled", "consumer": self._consumer},
                 "%s: failures have held %s for %.0f s, and other messages must wait. %s",
                 self._consumer,
                 held,
                 seconds,
                 ways_out(sessions=bool(sessions)),
-                extra={"event": "Stalled", "consumer": self._consumer},
             )

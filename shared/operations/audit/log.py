@@ -10,6 +10,7 @@ from typing import Any
 
 from azure.core.credentials import AccessToken, TokenCredential
 
+from ...idempotency.diagnostics.log_fields import log_with_fields
 from ...network.tokens import TOKEN_TIMEOUTS
 from ...telemetry.bounded import bounded_id, bounded_text
 
@@ -35,7 +36,7 @@ def log(who: str, action: str, subject: str, message_id: str, why: str) -> None:
         "why": bounded_text(why),
     }
     sentence = f"{who}: {action} {subject}, message {json.dumps(fields['messageId'])}: {json.dumps(fields['why'])}"
-    _logger.info("%s", sentence, extra={"event": "OperatorActed", **fields})
+    log_with_fields(_logger, logging.INFO, {"event": "OperatorActed", **fields}, "%s", sentence)
 
 
 @dataclass(frozen=True, slots=True)

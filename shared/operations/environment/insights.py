@@ -12,6 +12,7 @@ from azure.core.exceptions import AzureError, ClientAuthenticationError
 
 from ...idempotency import TransientFailure
 from ...network.http_client import client_session
+from ...telemetry.logging_setup import EXPORT_SETTING, OWN_EXPORT_SETTING, TRUE_VALUES
 from .app_code import AppCode
 from .credential import NoToken
 from .services import Services
@@ -27,11 +28,6 @@ _TIMEOUT = 8.0
 """The timeout in seconds for one query, including the one to three seconds needed to get the user's token."""
 _ACCESS_DENIED = (HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN)
 _CONNECTION = "APPLICATIONINSIGHTS_CONNECTION_STRING"
-_EXPORT = "PYTHON_APPLICATIONINSIGHTS_ENABLE_TELEMETRY"
-_OWN_EXPORT = "PYTHON_ENABLE_OPENTELEMETRY"
-"""The setting of an app that configures the exporter in its own code."""
-_TRUE = ("1", "true", "t", "yes", "y")
-"""The values that turn on a setting of the Python worker."""
 
 type Row = Mapping[str, Any]
 """One row of a query result, keyed by column name."""
@@ -69,18 +65,18 @@ async def ask(services: Services, query: str, given: str = "") -> Sequence[Row]:
     except (AzureError, ClientError, TimeoutError, TransientFailure) as error:
         raise NoTelemetry("no response") from error
     if not rows and _lacks_export(services.target):
-        raise NoTelemetry(f"the settings lack {_EXPORT}=true")
+        raise NoTelemetry(f"the settings lack {EXPORT_SETTING}=true")
     return rows
 
 
 def _lacks_export(target: Target) -> bool:
     """Whether the settings show that the worker exports no telemetry. The host drops the fields that queries need."""
-    values = [target.settings[name] for name in (_EXPORT, _OWN_EXPORT) if name in target.settings]
-    if any(value.strip().lower() in _TRUE for value in values):
+    values = [target.settings[name] for name in (EXPORT_SETTING, OWN_EXPORT_SETTING) if name in target.settings]
+    if any(value.strip().lower() in TRUE_VALUES for value in values):
         return False
     # Environment variables and azd's file hold only a few of the app's settings. The templates turn the export on.
     lists_app_settings = target.path is not None and target.is_deployed and not target.is_in_azd_folder
-    return lists_app_settings or _EXPORT in target.settings
+    return lists_app_settings or EXPORT_SETTING in target.settings
 
 
 async def _rows(endpoint: str, id: str, credential: AsyncTokenCredential | None, query: str) -> Sequence[Row]:
