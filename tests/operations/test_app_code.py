@@ -17,7 +17,7 @@ from azure.servicebus import ServiceBusMessage
 from local.monitor import Monitor
 from shared.cli.group import COMMANDS
 from shared.operations.audit import trail
-from shared.operations.environment import app_code
+from shared.operations.environment import app_code, insights
 from shared.operations.stuck_work import outbox
 from tests.operations.registry_app import DOWN, FAST, SLOW, registry
 from tests.support.console import console_for
@@ -173,6 +173,20 @@ async def test_a_command_prints_one_json_document_and_blames_no_service(hotel, c
     assert not BLAME.search(ran.out), ran.out
     assert ("Importing the app." in ran.err) == ("completion" not in row.line)
     assert (LEFT_OUT in ran.out) == (state == DOWN and row.lists_partitions)
+
+
+async def test_status_does_not_blame_a_query_of_the_logs_that_outlasts_the_first_peek(hotel, command, monkeypatch):
+    async def slowly(*arguments, rows=insights._rows):
+        await asyncio.sleep(3)
+        return await rows(*arguments)
+
+    monkeypatch.setattr(insights, "_rows", slowly)
+    monkeypatch.setattr(insights, "_TIMEOUT", 50)
+    await fail(hotel, "agency")
+
+    ran = await command("status", SLOW)
+
+    assert not BLAME.search(ran.out), ran.out
 
 
 @pytest.mark.parametrize(
