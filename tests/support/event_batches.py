@@ -27,6 +27,7 @@ class Sent:
     key: str | None = None
     properties: dict[str, Any] = field(default_factory=dict)
     system: dict[str, Any] = field(default_factory=dict)
+    enqueued_at: str = "2026-01-31T12:00:00.1234567"
 
 
 def movement_members(movement_id: str = "m-1", sku: str = "sku-1", **changes: Any) -> dict[str, Any]:
@@ -56,7 +57,7 @@ def metadata(sent: Sequence[Sent], *, first: int = FIRST, partition: str = PARTI
     The format follows `EventHubTriggerBindingStrategy` in the .NET SDK.
     """
     numbers = list(range(first, first + len(sent)))
-    times = ["2026-01-31T12:00:00.1234567"] * len(sent)
+    times = [event.enqueued_at for event in sent]
     system: list[dict[str, Any]] = []
     for number, time, event in zip(numbers, times, sent, strict=True):
         entries = {"message-id": event.message_id} if event.message_id is not None else {}

@@ -2,6 +2,8 @@
 
 A copy for one consumer gets a new id, and a topic delivers it to every subscription. A `once` function cannot skip it
 because of its properties, as a consumer does: the function may not have run yet, and new messages can inherit them.
+
+The copy of a message that a `once` function has parked gets a random UUID instead, which the function may parse.
 """
 
 import re
@@ -11,19 +13,32 @@ from typing import Any
 from ...transports.resubmission import MESSAGE_ID
 from .frameworks import is_from
 
+COPY_OF = "idempotency.copyOf"
+"""The property of a parked message's copy that holds the copy's id, a space, and the original id.
+
+It names the copy, so it has no effect on another message that inherits it.
+"""
 _COPY_ID = re.compile("resubmitted-[0-9a-f]{40}")
 
 
 def original_id(message_id: str | None, properties: Mapping[Any, object]) -> str | None:
     """Return the id that a copy replaces. Any other message keeps its own id, whatever properties it has."""
-    if not isinstance(message_id, str) or not _COPY_ID.fullmatch(message_id):
+    if not isinstance(message_id, str):
         return message_id
+    if _COPY_ID.fullmatch(message_id):
+        original = _text_of(properties, MESSAGE_ID)
+        return message_id if original is None else original
 
+    copy_id, _, original = (_text_of(properties, COPY_OF) or "").partition(" ")
+    return original if original and copy_id == message_id else message_id
+
+
+def _text_of(properties: Mapping[Any, object], name: str) -> str | None:
     # The messages of the Service Bus SDK have bytes in place of text.
-    original = properties.get(MESSAGE_ID) or properties.get(MESSAGE_ID.encode())
-    if isinstance(original, bytes):
-        return original.decode(errors="replace")
-    return original if isinstance(original, str) else message_id
+    value = properties.get(name) or properties.get(name.encode())
+    if isinstance(value, bytes):
+        return value.decode(errors="replace")
+    return value if isinstance(value, str) else None
 
 
 def with_original_id(message: Any) -> Any:

@@ -4,6 +4,7 @@ import json
 import re
 from collections import Counter
 from contextlib import suppress
+from dataclasses import dataclass
 from datetime import UTC, datetime
 from typing import Any
 
@@ -13,7 +14,7 @@ from azure.functions.servicebus import ServiceBusMessage
 from ...app import SettingsError
 from ...app.configuration.names import resolve
 from ...app.once import messages
-from ...idempotency import DeduplicationKey, Delivery, Rejection
+from ...idempotency import DeduplicationKey, Delivery, Fingerprint, Rejection
 from ..environment.services import Services
 from ..environment.sources import Kind, Source, once_sources
 
@@ -59,18 +60,36 @@ def key_of(services: Services, source: Source, delivery: Delivery, **metadata: A
     return None
 
 
+@dataclass(frozen=True, slots=True)
+class Reading:
+    """What `identity` and `fingerprint` make of a message on this machine. Each value is None if its function fails."""
+
+    key: str | None
+    fingerprint: Fingerprint | None
+
+
+def read(services: Services, name: str, delivery: Delivery) -> Reading:
+    """Compute the key's digest and the fingerprint that a function with a queue trigger would give a message."""
+    function = services.runtime.declarations.once[name]
+    trigger = function.bindings[function.parameter]
+    message: object
+    if trigger["type"] == "queueTrigger":
+        message = QueueMessage(id=delivery.message_id, body=delivery.body)
+    elif str(trigger.get("dataType")).lower() == "binary":
+        message = _service_bus_message(delivery)
+    else:
+        message = _service_bus_message(delivery, **_fields_in(delivery.body))
+
+    key = fingerprint = None
+    with suppress(Rejection):
+        key = messages.key_of(function.declaration, message).digest
+        fingerprint = messages.fingerprint_of(function.declaration, message)
+    return Reading(key, fingerprint)
+
+
 def accepts(services: Services, name: str, delivery: Delivery) -> bool:
     """Whether a function with a queue trigger can now compute the key and fingerprint of a message that it parked."""
-    function = services.runtime.declarations.once[name]
-    message: object = _service_bus_message(delivery)
-    if function.bindings[function.parameter]["type"] == "queueTrigger":
-        message = QueueMessage(id=delivery.message_id, body=delivery.body)
-    try:
-        messages.key_of(function.declaration, message)
-        messages.fingerprint_of(function.declaration, message)
-    except Rejection:
-        return False
-    return True
+    return read(services, name, delivery).fingerprint is not None
 
 
 def _service_bus_message(delivery: Delivery, **metadata: Any) -> ServiceBusMessage:

@@ -1,0 +1,436 @@
+"""A resubmitted message finishes its original's key, so that the producer's next copy is a duplicate."""
+
+import asyncio
+import json
+from collections import Counter
+from contextlib import suppress
+from dataclasses import dataclass
+from datetime import UTC, datetime
+from itertools import product
+from types import SimpleNamespace
+from uuid import UUID
+
+import azure.functions as func
+import pytest
+from azure.eventhub.aio import EventHubConsumerClient
+from azure.functions.meta import Datum
+from azure.functions.servicebus import ServiceBusMessageInConverter
+from azure.servicebus import ServiceBusMessage
+from azure.storage.queue import TextBase64DecodePolicy
+from azure.storage.queue.aio import QueueClient
+
+from local.event_hubs import EventHubs
+from shared.app import IdempotentApp, Topology
+from shared.idempotency import Refused, UnitOfWork
+from shared.parking.storage_account import API_VERSION
+from shared.transports import event_hubs, service_bus, webhooks
+from tests.support import event_batches
+from tests.support.terminal import WHY
+from tests.support.waiting import eventually
+
+APP = f"{__name__}:app"
+ID = "7b1d6f0e-3c52-4a8e-9d41-0f6a2b9c5e11"
+BODY = {"tenant": "acme", "refund": "r1", "cents": 5}
+OTHER_BODY = BODY | {"cents": 6}
+OTHER_KEY, EARLIER_APP = "It may run under another key", "If the deployed app has version 0.11.0"
+
+IDENTITIES = {
+    "id": lambda id, body: id,
+    "field": lambda id, body: body["refund"],
+    "tuple": lambda id, body: (body["tenant"], id),
+    "prefix": lambda id, body: f"refund:{id}",
+}
+REASONS = ("Uncertain", "Unaccounted", "Malformed", "NoStableKey")
+
+
+@dataclass(frozen=True)
+class Guard:
+    """A `once` function whose resubmitted message must run, although it may not be able to keep its key."""
+
+    identity: object = lambda message: message.message_id
+    first: object = lambda message: None
+    """What the function does before its work. If that returns true, the function skips the message."""
+    fault: str = "Uncertain"
+    id: str = ID
+    options: tuple = ()
+    warning: str = ""
+    keeps_key: bool = True
+
+
+def body_of(message):
+    return json.loads(message.get_body())
+
+
+def by_field(message):
+    return body_of(message)["refund"]
+
+
+def parse_id(message):
+    UUID(message.message_id)
+
+
+def forward(message):
+    world.forwarded.append(message.application_properties)
+
+
+MISMATCH = {"fault": "FingerprintMismatch"}
+GUARDS = {
+    "mismatch": Guard(**MISMATCH, warning=OTHER_KEY),
+    "mismatch-with-body": Guard(**MISMATCH, options=("--body", "FILE")),
+    "mismatch-with-id": Guard(**MISMATCH, options=("--new-id", "chosen")),
+    "placeholder": Guard(id="00000000-0000-0000-0000-000000000000", fault="", keeps_key=False),
+    "identity-parses-id": Guard(identity=lambda message: (body_of(message)["tenant"], UUID(message.message_id))),
+    "function-parses-id": Guard(first=parse_id),
+    "function-parses-unused-id": Guard(identity=by_field, first=parse_id),
+    "skips-resubmitted": Guard(first=lambda message: message.message_id.startswith("resubmitted-")),
+    "forwards": Guard(first=forward),
+    "metadata": Guard(identity=lambda message: message.metadata["MessageId"], warning=OTHER_KEY, keeps_key=False),
+    "detecting": Guard(),
+    "edited": Guard(options=("--body", "FILE")),
+    "renamed": Guard(options=("--new-id", "chosen"), keeps_key=False),
+}
+
+app = IdempotentApp(
+    database="shop",
+    topology=Topology.from_json(
+        {
+            "queues": {f"once-{name}": {"duplicateDetectionHistoryTimeWindow": None} for name in (*IDENTITIES, *GUARDS)}
+            | {f"queue-{name}": {"duplicateDetectionHistoryTimeWindow": None} for name in IDENTITIES}
+            | {"once-detecting": {"duplicateDetectionHistoryTimeWindow": "PT10M"}}
+        }
+    ),
+)
+refunds = app.container("refunds", partition_key="/tenant")
+world = SimpleNamespace()
+"""`fault` selects how messages fail, and `runs` counts the work that is done without one."""
+ONCE = {}
+
+
+def declare_consumers(name, identity):
+    async def refund(message: dict, work: UnitOfWork) -> None:
+        if world.fault:
+            raise Refused("Not yet.")
+        total = await work.get("total") or {"id": "total", "count": 0}
+        work.upsert(total | {"count": total["count"] + 1})
+
+    options = {"container": refunds, "partition": "tenant"}
+    options["identity"] = lambda delivery: identity(delivery.message_id, json.loads(delivery.body))
+    for kind, declare in {"queue": app.on_queue, "hub": app.on_event_hub, "webhook": app.on_webhook}.items():
+        declare(f"{kind}-{name}", name=f"{kind}-{name}", function_name=f"{kind}_{name}", **options)(refund)
+
+
+def declare_once(name, identity, first=Guard.first, trigger=None):
+    def fingerprint(message):
+        if world.fault == "Malformed":
+            raise ValueError
+        return message.get_body() if name.startswith(("mismatch", *IDENTITIES)) else b""
+
+    def refund(message):
+        if world.fault == "Uncertain":
+            raise TimeoutError
+        if world.fault == "Unaccounted":
+            return bytes(300_000)  # This is too large to record.
+        if not first(message):
+            world.runs[name] += 1
+        return b"receipt"
+
+    def identify(message):
+        return None if world.fault == "NoStableKey" else identity(message)
+
+    refund.__name__ = f"once_{name}".replace("-", "_")
+    trigger = trigger or app.service_bus_queue_trigger(
+        "message", "ServiceBusConnection", f"once-{name}", data_type="binary"
+    )
+    once = app.once(f"once-{name}", identity=identify, fingerprint=fingerprint, in_doubt="stop_on_error")
+    ONCE[name] = trigger(app.blob_output("$return", "receipts/a", "AzureWebJobsStorage")(once(refund)))
+
+
+for name, identity in IDENTITIES.items():
+    declare_consumers(name, identity)
+    declare_once(name, lambda message, identity=identity: identity(message.message_id, body_of(message)))
+for name, guard in GUARDS.items():
+    declare_once(name, guard.identity, guard.first)
+for name, identity in {"storage-field": by_field, "storage-id": lambda message: message.id}.items():
+    declare_once(name, identity, trigger=app.queue_trigger("message", name, "AzureWebJobsStorage"))
+app.get_functions()
+
+
+@pytest.fixture(autouse=True)
+async def _new_world(azurite, monkeypatch):
+    monkeypatch.setenv("AzureWebJobsStorage", azurite)
+    vars(world).update(fault="", runs=Counter(), forwarded=[])
+    yield
+    if app._runner:
+        await asyncio.to_thread(app._runner.close)
+        app._runner = None
+
+
+def triggered(received):
+    """Convert a message as the host and the worker do. It counts as redelivered, so that its outputs are needed."""
+    texts = {name.decode(): value.decode() for name, value in (received.application_properties or {}).items()}
+    properties = Datum(json.dumps(texts), "json")
+    metadata = {"MessageId": Datum(received.message_id, "string"), "DeliveryCount": Datum("2", "json")}
+    metadata |= {"SequenceNumber": Datum(str(received.sequence_number), "json")}
+    metadata |= {"ApplicationProperties": properties, "UserProperties": properties}
+    return ServiceBusMessageInConverter.decode(Datum(b"".join(received.body), "bytes"), trigger_metadata=metadata)
+
+
+class Queue:
+    """A consumer's queue. Like the other routes, it can `send` as a producer does, and `drain` as the host does."""
+
+    command = "dead-letters"
+
+    def __init__(self, hotel, name):
+        self.hotel = hotel
+        self.name = name
+
+    async def send(self, body=BODY, id=ID, **fields):
+        async with self.hotel.services.service_bus().get_queue_sender(self.name) as sender:
+            await sender.send_messages(ServiceBusMessage(json.dumps(body), message_id=id, **fields))
+        await self.drain()
+
+    async def drain(self):
+        async with self.hotel.services.service_bus().get_queue_receiver(self.name) as receiver:
+            while self.hotel.counts(self.name)[0]:
+                [received] = await receiver.receive_messages(1, 30)
+                if reason := await self.process(triggered(received)):
+                    await receiver.dead_letter_message(received, reason)
+                else:
+                    await receiver.complete_message(received)
+
+    async def process(self, message):
+        """Return the reason for which the message is dead-lettered, if it is."""
+        try:
+            await service_bus.consume(self.hotel.services.consumers[self.name], message)
+        except service_bus.MessageRejected:
+            return "Refused"
+        return None
+
+    async def work(self):
+        total = await self.hotel.services.runtime.stores["refunds"].read("acme", "total")
+        return total.body["count"] if total else 0
+
+    async def failed(self):
+        return (await self.hotel.cli.json(self.command, "list", "--consumer", self.name))["messages"]
+
+    async def resubmit(self, *options):
+        """End the fault, resubmit every failed message, and return the warnings."""
+        world.fault = ""
+        names = [message["name"] for message in await self.failed()]
+        report = await self.hotel.cli.json(self.command, "resubmit", *names, *options, *WHY)
+        await self.drain()
+        return " ".join(report["warnings"])
+
+
+class Webhook(Queue):
+    command = "parked"
+
+    async def send(self):
+        event = {"specversion": "1.0", "id": ID, "source": "/shop", "type": "refund", "data": BODY}
+        headers = {"content-type": "application/cloudevents+json"}
+        request = func.HttpRequest("POST", "/api/refunds", headers=headers, body=json.dumps(event).encode())
+        assert (await webhooks.consume(self.hotel.services.consumers[self.name], request)).status_code < 300
+
+    async def drain(self):
+        """The command itself runs the handler."""
+
+
+class Hub(Queue):
+    command = "parked"
+    sequence_number = 0
+
+    async def send(self):
+        await self._read(event_batches.Sent(body=json.dumps(BODY).encode(), message_id=ID))
+
+    async def _read(self, sent):
+        self.sequence_number += 1
+        sent.enqueued_at = f"{datetime.now(UTC):%Y-%m-%dT%H:%M:%S}"
+        batch = event_batches.batch(sent, first=self.sequence_number)
+        await event_hubs.consume(self.hotel.services.consumers[self.name], batch, event_batches.context())
+
+    async def drain(self):
+        copies = []
+
+        async def keep(_partition, event):
+            copies.append(event)
+
+        connection = self.hotel.cli.settings["EventHubConnection"]
+        async with EventHubConsumerClient.from_connection_string(
+            connection, "$Default", eventhub_name=self.name
+        ) as client:
+            count = (await client.get_partition_properties("0"))["last_enqueued_sequence_number"] + 1
+            receiving = asyncio.create_task(client.receive(keep, starting_position="-1"))
+            await eventually(lambda: len(copies) == count)
+        await receiving
+
+        for copy in copies:
+            properties = {name.decode(): value.decode() for name, value in copy.properties.items()}
+            body = b"".join(copy.body)
+            await self._read(event_batches.Sent(body=body, message_id=copy.message_id, properties=properties))
+
+
+class OnceQueue(Queue):
+    """The queue of a `once` function, whose deliveries are used up while the fault is `Crash`."""
+
+    async def process(self, message):
+        if world.fault == "Crash":
+            return "MaxDeliveryCountExceeded"
+        with suppress(TimeoutError):
+            await asyncio.to_thread(ONCE[self.name.removeprefix("once-")], message)
+        return None
+
+    async def work(self):
+        return world.runs[self.name.removeprefix("once-")]
+
+
+class Parked(OnceQueue):
+    command = "parked"
+
+    async def free_key(self):
+        """Run the command with which the advice frees the key, if the key is stopped or lacks its output."""
+        status = await self.hotel.cli.json("status", code=1)
+        for group in status["groups"]:
+            words = group["next_step"].get("otherwise", {}).get("arguments", ())
+            if "--not-done" in words:
+                await self.hotel.cli.json(*words[:-1], WHY[1])
+
+
+@pytest.mark.parametrize("identity", IDENTITIES)
+@pytest.mark.parametrize(
+    ("route", "kind", "fault"),
+    [
+        (Queue, "queue", "Refused"),
+        (Hub, "hub", "Refused"),
+        (Webhook, "webhook", "Refused"),
+        (OnceQueue, "once", "Crash"),
+    ],
+    ids=["dead letter", "parked event", "parked webhook event", "dead letter of a once function"],
+)
+async def test_two_failed_copies_and_the_next_copy_run_once(hotel, route, kind, fault, identity):
+    name = f"{kind}-{identity}"
+    source = route(hotel, name)
+    world.fault = fault
+    await source.send()
+    await source.send()
+    assert await source.work() == 0
+
+    async with EventHubs.serving({"eventHubs": {name: {"partitionCount": 1, "messageRetention": "P1D"}}}) as hubs:
+        hotel.cli.settings["EventHubConnection"] = hubs.connection_string
+        assert await source.resubmit() == ""
+    assert await source.work() == 1
+
+    await source.send()
+    assert await source.work() == 1
+    assert await source.failed() == []
+
+
+@pytest.mark.parametrize(("reason", "identity", "row"), list(product(REASONS, IDENTITIES, ("new", "earlier"))))
+async def test_two_parked_copies_and_the_next_copy_run_once_unless_a_warning_says_otherwise(
+    hotel, monkeypatch, reason, identity, row
+):
+    source = Parked(hotel, f"once-{identity}")
+    world.fault = reason
+    with monkeypatch.context() as patch:
+        if row == "earlier":  # Version 0.11.0 did not store the id.
+            patch.setattr("shared.app.once.messages.original_id", lambda *_: None)
+        for _ in range(3 if reason == "Unaccounted" else 2):
+            await source.send()
+    assert [message["reason"] for message in await source.failed()] == [reason] * 2
+
+    await source.free_key()
+    warnings = await source.resubmit()
+    work_of_copies = await source.work()
+    await source.send()
+
+    if row == "earlier" and identity in ("tuple", "prefix") and reason != "NoStableKey":
+        assert OTHER_KEY in warnings
+        assert work_of_copies == 2
+    else:
+        assert (work_of_copies, await source.work()) == (1, 1)
+        assert EARLIER_APP in warnings if row == "earlier" and identity != "field" else warnings == ""
+    assert await source.failed() == []
+
+
+@pytest.mark.parametrize("name", GUARDS)
+async def test_the_copy_runs_and_is_not_parked_again(hotel, tmp_path, name):
+    guard, source = GUARDS[name], Parked(hotel, f"once-{name}")
+    world.fault = guard.fault
+    await source.send(id=guard.id)
+    if guard.fault == "FingerprintMismatch":
+        await source.send(OTHER_BODY)
+    work_before = await source.work()
+    await source.free_key()
+
+    (file := tmp_path / "body.json").write_text(json.dumps(BODY | {"cents": 7}))
+    warnings = await source.resubmit(*(file if word == "FILE" else word for word in guard.options))
+    assert await source.work() == work_before + 1
+    assert await source.failed() == []
+    assert guard.warning in warnings
+    assert (OTHER_KEY in warnings) == bool(guard.warning)
+
+    if guard.keeps_key:
+        hotel.bus.advance(601)
+        await source.send()
+        assert await source.work() == work_before + 1
+
+
+async def test_messages_that_inherit_a_copys_properties_have_their_own_keys(hotel):
+    source, receiver = Parked(hotel, "once-forwards"), Parked(hotel, "once-id")
+    world.fault = "Uncertain"
+    await source.send()
+    await source.free_key()
+    await source.resubmit()
+    [properties] = world.forwarded
+
+    consumer = Queue(hotel, "queue-id")
+    for target, id in product((receiver, consumer), ("line-1", "line-2")):
+        await target.send(id=id, application_properties=properties)
+    assert (await receiver.work(), await consumer.work()) == (2, 2)
+
+
+@pytest.mark.parametrize("second_fault", ["Uncertain", "Crash"])
+async def test_a_copy_that_fails_too_still_finishes_the_original_key(hotel, second_fault):
+    source = Parked(hotel, "once-tuple")
+    world.fault = "Uncertain"
+    await source.send()
+    await source.free_key()
+    await hotel.cli.json("parked", "resubmit", "--all", *WHY)
+
+    world.fault = second_fault
+    await source.drain()
+    await source.free_key()
+    await (source if second_fault == "Uncertain" else OnceQueue(hotel, source.name)).resubmit()
+    await source.send()
+    assert await source.work() == 1
+
+
+async def test_a_corrected_message_runs_although_other_content_has_taken_its_key_since(hotel):
+    source = Parked(hotel, "once-id")
+    world.fault = "Malformed"
+    await source.send()
+    world.fault = ""
+    await source.send(OTHER_BODY)
+
+    assert OTHER_KEY in await source.resubmit()
+    assert (await source.work(), await source.failed()) == (2, [])
+
+
+@pytest.mark.parametrize(("name", "keeps_key"), [("storage-field", True), ("storage-id", False)])
+async def test_a_storage_queues_copy_has_a_new_id_so_only_a_key_from_its_body_is_kept(hotel, azurite, name, keeps_key):
+    original = func.QueueMessage(id=ID, body=json.dumps(BODY))
+    world.fault = "Uncertain"
+    with pytest.raises(TimeoutError):
+        await asyncio.to_thread(ONCE[name], original)
+    world.fault = ""
+
+    options = {"api_version": API_VERSION, "message_decode_policy": TextBase64DecodePolicy()}
+    async with QueueClient.from_connection_string(azurite, name, **options) as queue:
+        await queue.create_queue()
+        await Parked(hotel, name).free_key()
+        report = await hotel.cli.json("parked", "resubmit", "--all", *WHY)
+        [copy] = await queue.peek_messages(32)
+        await queue.delete_queue()
+
+    for message in (func.QueueMessage(id=copy.id, body=copy.content), original):
+        await asyncio.to_thread(ONCE[name], message)
+    assert (OTHER_KEY in " ".join(report["warnings"]), world.runs[name]) == ((False, 1) if keeps_key else (True, 2))
