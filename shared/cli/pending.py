@@ -10,7 +10,7 @@ import click
 
 from ..operations.errors import Gaps, InvalidRequest, ServiceUnavailable
 from ..operations.failed_messages.once_keys import FINISHED, SEND_AGAIN
-from ..operations.pending import Change, Pending, change_each
+from ..operations.pending import Change, InvalidNames, Pending, change_each
 from ..operations.status.report import PENDING, with_next_steps
 from ..operations.steps import Step
 from ..operations.text import age, public_fields
@@ -45,9 +45,7 @@ def list_command(group: str, if_none: str, summary: str = "List the items that n
     return command
 
 
-def change_command(
-    action: str, change: Change, done: str, *, takes_many: bool = False, consequence: str = ""
-) -> click.Command:
+def change_command(action: str, change: Change, done: str, *, consequence: str = "") -> click.Command:
     """Build a subcommand that applies `change` to the external call, session or outbox message that the user names.
 
     The docstring of `change` becomes the help text. `done` is printed on success, for example "discarded", and
@@ -55,12 +53,11 @@ def change_command(
     """
 
     @click.command(action, help=change.__doc__)
-    @click.argument("name", nargs=-1 if takes_many else 1, required=True)
+    @click.argument("name")
     @change_options
     @operator_command
-    async def command(operator: Operator, name: str | tuple[str, ...], dry_run: bool, why: str | None) -> None:
-        names = [name] if isinstance(name, str) else name
-        await apply(operator, change, names, done, dry_run=dry_run, why=why, consequence=consequence)
+    async def command(operator: Operator, name: str, dry_run: bool, why: str | None) -> None:
+        await apply(operator, change, [name], done, dry_run=dry_run, why=why, consequence=consequence)
 
     return command
 
@@ -74,16 +71,21 @@ async def apply(
     dry_run: bool,
     why: str | None,
     consequence: str = "",
+    after_names: Sequence[str] = (),
+    options: Sequence[str] = (),
 ) -> None:
-    """Change the named items, and print each one. `done` names the change, for example "discarded"."""
+    """Change the named items, and print each one. `done` names the change, for example "discarded".
+
+    `after_names` and `options` are the command's other arguments, for printing it again without its invalid names.
+    """
     audit = await operator.begin_change(why, dry_run=dry_run)
     gaps, items = Gaps(), list[Pending]()
 
     async def rehearse() -> list[str]:
         return [item.risk async for item in change_each(change, operator.services, names, None) if item.risk]
 
-    await operator.announce(rehearse=rehearse, dry_run=dry_run)
     try:
+        await operator.announce(rehearse=rehearse, dry_run=dry_run)
         async for item in change_each(change, operator.services, names, audit):
             operator.out.line(f"{subject(item)}: {'would be ' if dry_run else ''}{done}.")
             if item.consequence or consequence:
@@ -91,6 +93,11 @@ async def apply(
             if item.risk:
                 gaps.warn(item.risk)
             items.append(item)
+    except InvalidNames as error:
+        if not error.valid:
+            raise
+        command = operator.invocation.command_line(same_command([*error.valid, *after_names], options))
+        raise InvalidRequest(f"{error} To change only the others, run: {command}") from error
     except (InvalidRequest, ServiceUnavailable) as error:
         if not items:
             raise
@@ -101,6 +108,17 @@ async def apply(
     changed = list(map(for_json, items))
     result = changed[0] if len(names) == 1 else {"count": len(changed), "items": changed}
     operator.finish({"dry_run": dry_run, **result, "outcome": done}, gaps)
+
+
+def same_command(arguments: Sequence[str], options: Sequence[str] = ()) -> tuple[str, ...]:
+    """Return the words that run the current subcommand on other `arguments`, with its --dry-run and --why."""
+    context = click.get_current_context()
+    command = context.command_path.split()[-2:]
+    why = context.params["why"]
+    options = [*options, *(["--dry-run"] if context.params["dry_run"] else []), *(["--why", why] if why else [])]
+    if any(argument.startswith("-") for argument in arguments):
+        return *command, *options, "--", *arguments
+    return *command, *arguments, *options
 
 
 def for_json(item: Pending) -> dict[str, str]:

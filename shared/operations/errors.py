@@ -22,7 +22,11 @@ class InvalidRequest(Exception):
         self.arguments = arguments
 
 
-class NotSignedIn(InvalidRequest):
+class Misconfigured(InvalidRequest):
+    """A setting, a role or a resource is wrong, so a request for any other item would fail too."""
+
+
+class NotSignedIn(Misconfigured):
     """The operator has no valid sign-in. Every service that needs one fails for the same cause."""
 
 
