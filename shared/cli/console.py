@@ -2,6 +2,7 @@
 
 import asyncio
 from contextlib import suppress
+from functools import partial
 
 import click
 
@@ -19,7 +20,8 @@ async def command(operator: Operator) -> None:
         await _serve_for_dev(operator, session)
         return
     invocation = operator.invocation
-    async with serving(operator.services, invocation.command_line, invocation.folder.name) as url:
+    command_line = partial(invocation.command_line, is_for_page=True)
+    async with serving(operator.services, command_line, invocation.folder.name) as url:
         operator.show_target()
         operator.out.text(f"Open  {url}\n\nThe link works once. Press Ctrl-C to stop.")
         operator.finish({"url": url})

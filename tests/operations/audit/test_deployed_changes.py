@@ -2,21 +2,32 @@
 
 import json
 import os
+import re
 import shlex
 import socket
 import sys
-from contextlib import ExitStack
+from contextlib import ExitStack, redirect_stdout
+from functools import partial
 from io import StringIO
 
 import pytest
 
 from local.stack.brokers import emulator_connection_string
+from shared.cli.invocation import Invocation
+from shared.cli.output import Output
 from shared.operations.audit.trail import find_actions
 from shared.operations.environment.target import Target
 from tests.support.hotel import booking
-from tests.support.terminal import WHY, run
+from tests.support.hotel_failures import reject
+from tests.support.terminal import WHY, Screen, at_terminal, run
 
-from ..environment.test_exported_connections import APP_OPTION, PROD, clean_shell, select_azd_environment  # noqa: F401
+from ..environment.test_exported_connections import (
+    APP_OPTION,
+    PROD,
+    clean_shell,  # noqa: F401
+    select_azd_environment,
+    write_settings,
+)
 
 SEND, REPLAY = ("send", "bookings", "body.json", "--id", "m"), ("replay", "bookings", "m.jsonl")
 
@@ -60,7 +71,7 @@ async def test_a_person_confirms_a_change(hotel, prod, keyboard, command):
     assert [each.outcome for each in await find_actions(hotel.services)] == ["succeeded"]
 
 
-async def test_no_question_for_a_named_environment_a_dry_run_or_a_suggested_command(hotel, prod, keyboard):
+async def test_no_question_for_a_named_environment_a_dry_run_or_a_command_from_piped_output(hotel, prod, keyboard):
     await hotel.deliver(booking("2", fault="Refused"), "s", "stays")
     suggested = shlex.split((await run(*APP_OPTION, "sessions", "list")).out.splitlines()[-1])[1:-2]
     keyboard.type("n\nn\nn")
@@ -69,6 +80,40 @@ async def test_no_question_for_a_named_environment_a_dry_run_or_a_suggested_comm
         for words in ((*SEND, "--settings", prod), (*REPLAY, "--dry-run"), (*suggested, *WHY))
     ]
     assert [(ran.code, "Continue?" in ran.out) for ran in runs] == [(0, False), (1, False), (0, False)]
+
+
+@pytest.mark.parametrize("printed", ["for the default", "with AZURE_ENV_NAME", "with --settings", "as JSON"])
+async def test_only_a_command_that_was_printed_for_the_default_environment_asks_before_it_does_harm(
+    hotel, prod, tmp_path, monkeypatch, printed
+):
+    await reject(hotel, booking("1", fault="Unaccounted"))
+    write_settings(tmp_path / ".azure/staging/settings.json", PROD)
+    select_staging = partial((tmp_path / ".azure/config.json").write_text, '{"defaultEnvironment": "staging"}')
+    options = {"with --settings": ["--settings", prod], "as JSON": ["--json"]}.get(printed, [])
+    with monkeypatch.context() as shell:
+        if printed == "with AZURE_ENV_NAME":
+            select_staging()
+            shell.setenv("AZURE_ENV_NAME", "prod")
+        status = await at_terminal(tmp_path, *APP_OPTION, "status", *options)
+
+    start = shlex.split(re.search(r"(--app .*?) effects lift", status.out)[1])
+    harmful = (*start, "dead-letters", "resubmit", "bookings:1", "--new-id", "other", "--body", "body.json", *WHY)
+    if printed == "for the default":
+        ran = await at_terminal(tmp_path, *harmful, answers="yn")
+        assert "This changes azd environment prod. Continue anyway?" in ran.out
+        assert (ran.code, hotel.counts()) == (2, (0, 1))
+    else:
+        select_staging()
+        ran = await at_terminal(tmp_path, *harmful)
+        assert ("[y/N]" in ran.out, "these calls are made again" in ran.out) == (False, True)
+        assert (ran.code, hotel.counts()) == (0, (1, 0))
+
+
+def test_the_commands_on_the_consoles_pages_name_their_environment(prod, keyboard):
+    with redirect_stdout(Screen()):
+        invocation = Invocation("ops", Output())
+        assert invocation.command_line(["status"]) == "ops status"
+        assert invocation.command_line(["status"], is_for_page=True) == f"ops --settings {prod} status"
 
 
 @pytest.mark.parametrize("script", ["redirects output", "redirects input", "asks for JSON"])
