@@ -1,6 +1,6 @@
 """The input of the development server. It never imports the app: the command line describes it."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
@@ -44,6 +44,8 @@ class Options:
     """A command that serves the console and prints its address."""
     settings: Mapping[str, str]
     """Added to the app's settings."""
+    is_upgraded: Callable[[], bool] = lambda: False
+    """Whether another version of the library has replaced the running one, so that its `Plan` may not fit."""
     host: bool = True
     free_ports: bool = False
     data: Path | None = None

@@ -103,6 +103,8 @@ def _plan(loaded: object, program: str) -> dict[str, Any]:
     needed = declarations.services
     if declarations.topology.queues or declarations.topology.topics:  # `status` also reads those without a consumer.
         needed |= {Service.SERVICE_BUS}
+    if declarations.topology.event_hubs:
+        needed |= {Service.EVENT_HUBS}
     services = [service.name.lower() for service in needed]
 
     # A renamed queue is created as soon as the code is saved, and cannot be changed when `topology` adds its entry.

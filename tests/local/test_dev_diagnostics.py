@@ -4,6 +4,7 @@ import html
 import json
 import re
 import socket
+import sys
 import time
 import urllib.request
 from contextlib import AsyncExitStack, ExitStack, contextmanager, suppress
@@ -249,3 +250,32 @@ def test_an_exception_without_text_is_named(tmp_path, monkeypatch):
     result = run_in(tmp_path, "dev", "--no-host")
     assert result.code == 1
     assert "TimeoutError" in result.err
+
+
+def test_a_hub_without_a_consumer_runs_and_an_upgrade_of_the_library_stops_dev(tmp_path):
+    source = (
+        "from idempotent_consumers.app import IdempotentApp\n"
+        "app = IdempotentApp()\n"
+        "@app.route('health')\n"
+        "def health(req): return 'OK'\n"
+    )
+    (folder := tmp_path / "app").mkdir()
+    (folder / "function_app.py").write_text(source)
+    (folder / "host.json").write_text((ROOT / "host.json").read_text())
+    (folder / "topology.json").write_text('{"eventHubs": {"doors": {}}}')
+    (version_file := tmp_path / "__init__.py").write_text('__version__ = "1.0.0"\n')
+    program = (
+        "import pathlib, sys, shared.cli.dev, shared.cli.main\n"
+        f"shared.cli.dev.PACKAGE = pathlib.Path({str(tmp_path)!r})\n"
+        "sys.exit(shared.cli.main.main())"
+    )
+
+    with running_dev(folder, log=tmp_path / "dev.log", cli=(sys.executable, "-c", program)) as dev:
+        dev.until("Ready")
+        sent = run_in(folder, "send", "doors", "-", stdin="{}")
+        assert (sent.code, "No consumer of this app receives it." in sent.out) == (0, True), sent
+
+        version_file.write_text('__version__ = "1.1.0"\n')
+        (folder / "function_app.py").write_text(f"{source}\n")
+        assert dev.process.wait(TIMEOUT_SECONDS) == 1
+    assert "The library was upgraded. Start dev again." in dev.log.read_text()
