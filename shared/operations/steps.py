@@ -66,6 +66,15 @@ class Step:
         warning = IRREVERSIBLE if self.arguments[:2] in _IRREVERSIBLE_COMMANDS else ""
         return " ".join(filter(None, (self.caveat, self.facts, self.advice, warning)))
 
+    @property
+    def choices(self) -> list["Step"]:
+        """This step, and then each of its alternatives."""
+        return [self, *(self.otherwise.choices if self.otherwise else ())]
+
+    def or_else(self, last: "Step") -> "Step":
+        """Add an alternative after all others."""
+        return replace(self, otherwise=self.otherwise.or_else(last) if self.otherwise else last)
+
 
 def unless_only_here(trying_again: Step, otherwise: Step) -> Step:
     """Advise on a message that the app's code fails on in this command. `otherwise` blames the message."""

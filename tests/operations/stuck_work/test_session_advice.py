@@ -23,6 +23,7 @@ from tests.operations.stuck_work.test_session_repair import (
     settle_next,
     working,
 )
+from tests.support.console import console  # noqa: F401
 from tests.support.hotel import booking
 from tests.support.terminal import WHY, choices, with_reason
 
@@ -256,3 +257,16 @@ async def test_a_late_strict_version_0_is_given_up_and_the_next_version_is_appli
 
     await follow(hotel, giving_up["arguments"])
     await assert_repaired(hotel, 2)
+
+
+@pytest.mark.parametrize(
+    "first", [{"fault": "AlreadyExists"}, {"fault": "IdentityMismatch"}, {"nights": "one"}], ids=str
+)
+async def test_a_first_message_that_needs_an_edit_can_be_given_up_instead(hotel, console, first):  # noqa: F811
+    await block(hotel, 2, m0=booking("1", **first), m1=booking("1"))
+    assert "Repair without the first message" in await console.get("/sessions")
+
+    offered = [choice["arguments"] for choice in choices(await next_step(hotel))]
+    [giving_up] = [arguments for arguments in offered if "--without" in arguments]
+    await follow(hotel, giving_up)
+    await assert_repaired(hotel, nights=1)

@@ -25,10 +25,10 @@ QUEUES = {name: {"requiresSession": True, "maxDeliveryCount": 100} for name in (
 MOVING = "If the rename of first to second is not deployed yet,"
 
 
-def version(queue, queues=QUEUES, **options):
+def version(queue, queues=QUEUES, handler=book, **options):
     app = IdempotentApp(database="hotel", topology=Topology.from_json({"queues": queues}))
     options = {"container": app.container("rooms", partition_key="/room"), "partition": "room"} | options
-    app.on_queue(queue, sessions=True, **options)(book)
+    app.on_queue(queue, sessions=True, **options)(handler)
     return app
 
 
@@ -180,3 +180,30 @@ async def test_an_invalid_message_that_only_shares_the_awaited_id_is_not_taken_f
     await hotel.deliver(booking("1", fault="Refused"), "m0", "first", session_id="1")
     session = await block(hotel, 1, "first", m0=b"not JSON")
     assert session["next_step"]["advice"].startswith("The awaited message was not found")
+
+
+@pytest.mark.parametrize("partition", ["room", lambda delivery: delivery.session_id], ids=["parsed", "session id"])
+async def test_an_unreadable_dead_letter_without_an_id_is_not_called_missing(hotel, checkout, partition):
+    class Stay(Booking):
+        ref: str
+
+    async def stay(message: Stay, work):
+        await book(message, work)
+
+    def parse(delivery):
+        if not has_key:
+            raise TransientFailure("The key vault cannot be reached.")
+        return Stay(**json.loads(delivery.body[1:]))
+
+    has_key = True
+    encrypted = checkout("first", handler=stay, parse=parse, partition=partition, identity="ref")
+    message = ServiceBusMessage(b"\0" + booking("1", ref="a", fault="Refused"))
+    message.raw_amqp_message.properties.message_id = ""  # Service Bus would replace None with an id of its own.
+    async with working(encrypted, "first"):
+        await send(encrypted, message, queue="first")
+
+    has_key = False
+    session, *_ = (await encrypted.cli.json("status", code=1))["groups"]
+    [result] = (await encrypted.cli.json("sessions", "repair", "first:1", "--dry-run", code=1))["results"]
+    for step in (session["next_step"], result["next_step"]):
+        assert step["advice"].startswith("The app's code cannot read the message on this machine.")
