@@ -126,4 +126,5 @@ def for_json(item: Pending) -> dict[str, str]:
 
 
 def subject(item: Pending) -> str:
-    return f"Message {item.message_id} ({item.owner}, partition {item.partition})"
+    session = f", session {item.session_id}" if item.session_id else ""
+    return f"Message {item.message_id} ({item.owner}, partition {item.partition}{session})"

@@ -231,7 +231,7 @@ async def test_an_interruption_loses_no_result(hotel, monkeypatch, options):
     ran = await hotel.cli("sessions", "repair", SESSION, f"{QUEUE}:2", *WHY, *options)
     assert (ran.code, "Interrupted. It is safe" in ran.err) == (3, True)
     if options:
-        assert list(ran.json) == ["target", "dry_run", "results", "notes", "error"]
+        assert list(ran.json) == ["target", "dry_run", "results", "notes", "error", "warnings"]
         assert [(result["name"], result["resubmitted"]) for result in ran.json["results"]] == [(SESSION, 1)]
     else:
         assert "Check that the app is running" in printed[0]

@@ -11,7 +11,7 @@ from shared.idempotency.ordering.backlog import Address
 from shared.operations.stuck_work import session_repair
 from shared.operations.stuck_work.session_letters import SessionLetters
 from tests.operations.stuck_work.test_session_repair import STORES, fix, working
-from tests.support.console import console  # noqa: F401
+from tests.support.console import console, value_of  # noqa: F401
 from tests.support.hotel import booking
 from tests.support.terminal import WHY, choices, with_reason
 
@@ -267,3 +267,36 @@ async def test_after_a_restore_an_archive_opens_the_sessions_whose_dead_letters_
     (tmp_path / "archive.jsonl").write_text("\n".join(map(json.dumps, lines)))
     assert (await hotel.cli("replay", QUEUE, tmp_path / "archive.jsonl", *WHY)).code == 0
     assert (await hotel.nights("1"), await names(hotel)) == (4, [])
+
+
+@pytest.mark.parametrize("has_dead_letter", [True, False])
+async def test_a_command_that_was_printed_for_one_session_spares_one_that_is_blocked_later(
+    hotel,
+    console,  # noqa: F811
+    has_dead_letter,
+):
+    if has_dead_letter:
+        await block(hotel, "a")
+    else:
+        await hotel.deliver(booking("1", fault="Refused"), "a0", QUEUE, session_id="a")
+    [item] = await listed(hotel)
+    [preview] = (await hotel.cli.json("sessions", "repair", PARTITION, "--dry-run", code=int(not has_dead_letter)))[
+        "results"
+    ]
+    steps = [*choices(item["next_step"]), *(choices(preview["next_step"]) if preview["next_step"] else ())]
+    page = await console.get("/sessions")
+    assert (item["name"], preview["name"]) == (PARTITION, PARTITION)
+    assert "partition 1, session a)" in (await hotel.cli("sessions", "list")).out
+    assert {step["arguments"][2] for step in steps if step["arguments"][0] == "sessions"} == {f"{PARTITION}/a"}
+    assert value_of("name", page) == f"{PARTITION}/a"
+
+    await block(hotel, "b")
+    await hotel.cli.json(*with_reason(steps[-1]["arguments"]))
+    assert [left["message_id"] for left in await listed(hotel)] == ["b0"]
+
+
+async def test_the_repair_that_a_replay_prints_names_only_the_session_that_it_has_blocked(hotel, tmp_path):
+    entry = {"messageId": "a0", "sessionId": "a", "body": {"room": "1", "fault": "Refused"}}
+    (tmp_path / "archive.jsonl").write_text(json.dumps(entry))
+    ran = await hotel.cli("replay", QUEUE, tmp_path / "archive.jsonl", *WHY, "--json")
+    assert (f"sessions repair {PARTITION}/a --why" in ran.err, ran.json["blocked_sessions"]) == (True, [PARTITION])
