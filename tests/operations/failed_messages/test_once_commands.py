@@ -339,3 +339,17 @@ async def test_a_triggers_connection_may_name_only_the_queue_endpoint():
     async with connected(services, source) as broker, queue_client(broker, "Invoices") as client:
         assert client.url == "https://127.0.0.1/account/invoices"
     await services.close()
+
+
+async def test_several_keys_are_recorded_as_done_without_a_result_but_never_corrected_together(shop):
+    for id in "ab":
+        await shop.deliver("mail", id=id, crash=True)
+        await shop.deliver("mail", id=id, crash=True)
+    resolve = ("effects", "resolve", "a", "b", "mail", *WHY, "--done")
+    for refused in (["null", "--correct"], ['"receipt"']):
+        assert "--done takes one name" in (await shop.cli.json(*resolve, *refused, code=2))["error"]
+
+    assert (await shop.cli.json(*resolve, "null"))["count"] == 2
+    for id in "ab":
+        await shop.deliver("mail", id=id, crash=True)
+    assert len(shop.runs) == 2
