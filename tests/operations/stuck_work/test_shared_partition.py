@@ -221,7 +221,10 @@ async def test_a_repair_stops_after_a_few_copies_beside_0_10_and_succeeds_after_
     again, unblocking = (step["arguments"] for step in choices(result["next_step"]))
     assert unblocking[:2] == ["sessions", "unblock"]
     async with working(hotel, sessions=["a"]):
-        assert (await hotel.cli(*with_reason(again))).code == 0
+        [result] = (await hotel.cli(*with_reason(again), "--json")).json["results"]
+        if result["next_step"]:  # The older instance has had time to put a copy in the partition's own list.
+            assert result["problem"] == "Those block its whole partition."
+            await hotel.cli.json(*with_reason(result["next_step"]["arguments"]))
     assert (await hotel.nights("1"), hotel.counts(QUEUE)) == (2, (0, 0))
 
 
