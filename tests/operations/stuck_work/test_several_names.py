@@ -106,7 +106,7 @@ async def test_an_interrupted_repair_by_message_ids_prints_the_names_of_its_sess
     assert (await hotel.cli("sessions", "repair", *IDS[:2], *WHY)).code == 2
 
     monkeypatch.setattr(session_repair, "_MAX_STALL", 0)
-    finished = await run_printed(interrupted.out)
+    finished = await run_printed(interrupted.err)
     assert "stays:1/visit-m1: 0 resubmitted. The session is open." in finished.out
     assert "stays:1/visit-m2: 0 resubmitted. The session still waits for 1." in finished.out
 
