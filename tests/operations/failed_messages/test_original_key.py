@@ -3,19 +3,13 @@
 import asyncio
 import json
 from collections import Counter
-from contextlib import suppress
 from dataclasses import dataclass
-from datetime import UTC, datetime
 from itertools import product
 from types import SimpleNamespace
 from uuid import UUID
 
 import azure.functions as func
 import pytest
-from azure.eventhub.aio import EventHubConsumerClient
-from azure.functions.meta import Datum
-from azure.functions.servicebus import ServiceBusMessageInConverter
-from azure.servicebus import ServiceBusMessage
 from azure.storage.queue import TextBase64DecodePolicy
 from azure.storage.queue.aio import QueueClient
 
@@ -23,10 +17,8 @@ from local.event_hubs import EventHubs
 from shared.app import IdempotentApp, Topology
 from shared.idempotency import Refused, UnitOfWork
 from shared.parking.storage_account import API_VERSION
-from shared.transports import event_hubs, service_bus, webhooks
-from tests.support import event_batches
+from tests.support import routes
 from tests.support.terminal import WHY
-from tests.support.waiting import eventually
 
 APP = f"{__name__}:app"
 ID = "7b1d6f0e-3c52-4a8e-9d41-0f6a2b9c5e11"
@@ -165,53 +157,15 @@ async def _new_world(azurite, monkeypatch):
         app._runner = None
 
 
-def triggered(received):
-    """Convert a message as the host and the worker do. It counts as redelivered, so that its outputs are needed."""
-    texts = {name.decode(): value.decode() for name, value in (received.application_properties or {}).items()}
-    properties = Datum(json.dumps(texts), "json")
-    metadata = {"MessageId": Datum(received.message_id, "string"), "DeliveryCount": Datum("2", "json")}
-    metadata |= {"SequenceNumber": Datum(str(received.sequence_number), "json")}
-    metadata |= {"ApplicationProperties": properties, "UserProperties": properties}
-    return ServiceBusMessageInConverter.decode(Datum(b"".join(received.body), "bytes"), trigger_metadata=metadata)
-
-
-class Queue:
-    """A consumer's queue. Like the other routes, it can `send` as a producer does, and `drain` as the host does."""
-
-    command = "dead-letters"
-
-    def __init__(self, hotel, name):
-        self.hotel = hotel
-        self.name = name
+class Refunds:
+    """Adds this app's message, and the operator's steps, to a route."""
 
     async def send(self, body=BODY, id=ID, **fields):
-        async with self.hotel.services.service_bus().get_queue_sender(self.name) as sender:
-            await sender.send_messages(ServiceBusMessage(json.dumps(body), message_id=id, **fields))
-        await self.drain()
-
-    async def drain(self):
-        async with self.hotel.services.service_bus().get_queue_receiver(self.name) as receiver:
-            while self.hotel.counts(self.name)[0]:
-                [received] = await receiver.receive_messages(1, 30)
-                if reason := await self.process(triggered(received)):
-                    await receiver.dead_letter_message(received, reason)
-                else:
-                    await receiver.complete_message(received)
-
-    async def process(self, message):
-        """Return the reason for which the message is dead-lettered, if it is."""
-        try:
-            await service_bus.consume(self.hotel.services.consumers[self.name], message)
-        except service_bus.MessageRejected:
-            return "Refused"
-        return None
+        await super().send(body, id, **fields)
 
     async def work(self):
         total = await self.hotel.services.runtime.stores["refunds"].read("acme", "total")
         return total.body["count"] if total else 0
-
-    async def failed(self):
-        return (await self.hotel.cli.json(self.command, "list", "--consumer", self.name))["messages"]
 
     async def resubmit(self, *options):
         """End the fault, resubmit every failed message, and return the warnings."""
@@ -222,62 +176,21 @@ class Queue:
         return " ".join(report["warnings"])
 
 
-class Webhook(Queue):
-    command = "parked"
-
-    async def send(self):
-        event = {"specversion": "1.0", "id": ID, "source": "/shop", "type": "refund", "data": BODY}
-        headers = {"content-type": "application/cloudevents+json"}
-        request = func.HttpRequest("POST", "/api/refunds", headers=headers, body=json.dumps(event).encode())
-        assert (await webhooks.consume(self.hotel.services.consumers[self.name], request)).status_code < 300
-
-    async def drain(self):
-        """The command itself runs the handler."""
+class Queue(Refunds, routes.Queue):
+    pass
 
 
-class Hub(Queue):
-    command = "parked"
-    sequence_number = 0
-
-    async def send(self):
-        await self._read(event_batches.Sent(body=json.dumps(BODY).encode(), message_id=ID))
-
-    async def _read(self, sent):
-        self.sequence_number += 1
-        sent.enqueued_at = f"{datetime.now(UTC):%Y-%m-%dT%H:%M:%S}"
-        batch = event_batches.batch(sent, first=self.sequence_number)
-        await event_hubs.consume(self.hotel.services.consumers[self.name], batch, event_batches.context())
-
-    async def drain(self):
-        copies = []
-
-        async def keep(_partition, event):
-            copies.append(event)
-
-        connection = self.hotel.cli.settings["EventHubConnection"]
-        async with EventHubConsumerClient.from_connection_string(
-            connection, "$Default", eventhub_name=self.name
-        ) as client:
-            count = (await client.get_partition_properties("0"))["last_enqueued_sequence_number"] + 1
-            receiving = asyncio.create_task(client.receive(keep, starting_position="-1"))
-            await eventually(lambda: len(copies) == count)
-        await receiving
-
-        for copy in copies:
-            properties = {name.decode(): value.decode() for name, value in copy.properties.items()}
-            body = b"".join(copy.body)
-            await self._read(event_batches.Sent(body=body, message_id=copy.message_id, properties=properties))
+class Webhook(Refunds, routes.Webhook):
+    pass
 
 
-class OnceQueue(Queue):
-    """The queue of a `once` function, whose deliveries are used up while the fault is `Crash`."""
+class Hub(Refunds, routes.Hub):
+    pass
 
-    async def process(self, message):
-        if world.fault == "Crash":
-            return "MaxDeliveryCountExceeded"
-        with suppress(TimeoutError):
-            await asyncio.to_thread(ONCE[self.name.removeprefix("once-")], message)
-        return None
+
+class OnceQueue(Refunds, routes.OnceQueue):
+    def __init__(self, hotel, name):
+        super().__init__(hotel, name, ONCE[name.removeprefix("once-")], crashes=lambda: world.fault == "Crash")
 
     async def work(self):
         return world.runs[self.name.removeprefix("once-")]
