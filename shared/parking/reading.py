@@ -21,6 +21,7 @@ from .storage_account import Clients
 _SUMMARY_COLUMNS = (
     *("PartitionKey", "RowKey", "Consumer", "Reason", "Description", "Hub", "Partition", "SequenceNumber", "Part"),
     *("MessageId", "BodyBytes", "State", "ParkedAt", "Timestamp", "EarlierState", "Edited", "LockedUntil"),
+    "EnqueuedAt",
 )
 """The columns to read when listing events. The body is left out; `ParkedRows.opened` fetches it."""
 BUSY_RETRIES: Mapping[str, Any] = {
@@ -120,11 +121,16 @@ def _kept(entity: TableEntity) -> Kept:
         body_bytes=entity["BodyBytes"],
         changed_at=changed_at,
         state=entity.get("State"),
-        parked_at=datetime.fromisoformat(entity["ParkedAt"]) if entity.get("ParkedAt") else parked_at,
+        parked_at=_time(entity, "ParkedAt") or parked_at,
         earlier_action=entity.get("EarlierState"),
         was_edited=was_edited(entity),
-        locked_until=datetime.fromisoformat(entity["LockedUntil"]) if entity.get("LockedUntil") else None,
+        locked_until=_time(entity, "LockedUntil"),
+        enqueued_at=_time(entity, "EnqueuedAt"),
     )
+
+
+def _time(entity: TableEntity, column: str) -> datetime | None:
+    return datetime.fromisoformat(entity[column]) if entity.get(column) else None
 
 
 def _delivery(message: Mapping[str, Any], body: bytes) -> Delivery:

@@ -1,0 +1,56 @@
+"""Decides whether a message may be older than its marker. Every command that sends or replays a message asks this.
+
+A marker that has expired looks like one that never existed. So a missing marker shows that a message is new only if
+no copy of it can have been processed a whole retention ago.
+"""
+
+from datetime import datetime
+from enum import Enum
+
+from ...idempotency import EntityAsMarker, IdempotentConsumer, InboxMarker, Marker, Reason
+from ...idempotency.once import Once
+from ...transports.consuming import Consumes
+from .causes import is_version_conflict
+from .model import FailedMessage
+
+
+class Doubt(Enum):
+    """Why a message without a marker may have been processed. The value is the warning."""
+
+    EXPIRED = "It is older than the marker retention. If a copy of it was processed, it is applied twice."
+    ENTITY_DELETED = (
+        "It is older than the marker retention. If its entity was created and has been deleted, it is applied twice."
+    )
+    ID_REUSED = (
+        "The message that first used its id has no marker now. If it is a copy of that one, it is applied twice."
+    )
+
+
+def doubt_about(owner: Consumes | Once, since: datetime | None, *, had_marker: bool = False) -> Doubt | None:
+    """Return why a message for which `owner` has no marker may have been processed, or None if nothing suggests that.
+
+    `since` is the earliest time at which the message is known to have existed. `had_marker` says that its key had a
+    marker then, which can be much older than the message.
+    """
+    if not isinstance(owner, IdempotentConsumer | Once):
+        return None
+    placement = owner.placement
+    if not isinstance(placement, InboxMarker | EntityAsMarker) or placement.retention is None:
+        return None
+
+    if since and since + placement.retention.duration <= owner.clock.now():
+        return Doubt.EXPIRED if isinstance(placement, InboxMarker) else Doubt.ENTITY_DELETED
+    return Doubt.ID_REUSED if had_marker else None
+
+
+def doubt_about_failed(owner: Consumes | Once, message: FailedMessage, *, is_edited: bool = False) -> Doubt | None:
+    """Apply `doubt_about` to a failed message. An operator who edits a mismatch has found that it is no copy."""
+    is_mismatch = message.reason == Reason.FINGERPRINT_MISMATCH
+    has_reused_id = is_mismatch and not is_version_conflict(message.reason, message.description)
+    since = min(message.since, message.enqueued_at or message.since)
+    return doubt_about(owner, since, had_marker=has_reused_id and not is_edited)
+
+
+def rules_out_doubt(marker: Marker) -> bool:
+    """Whether a message's marker makes its age irrelevant: it is finished, or its open claim shows that it is not."""
+    return marker.claim is None or not marker.claim.is_final
