@@ -17,6 +17,7 @@ from ..idempotency import (
     DeduplicationKey,
     Delivery,
     DeliveryEnded,
+    Duplicate,
     IdempotentConsumer,
     Outcome,
     Processed,
@@ -46,6 +47,8 @@ class TimerRun[M]:
         self.done = 0
         """The steps that have had an outcome, including duplicates."""
         self._processed = 0
+        self._may_be_finished = True
+        """Whether an earlier run may have finished the next step, as at the start and after a duplicate."""
         self._consumer = consumer
         self._clock = consumer.clock
         self._started = self._clock.monotonic()
@@ -76,6 +79,10 @@ class TimerRun[M]:
                 raise self._too_long()
             return None
 
+        if self._may_be_finished and isinstance(self._consumer, IdempotentConsumer):
+            # Running the handlers of finished steps again could use up the time of every later run.
+            self._consumer.duplicate_rate.expect_duplicate()
+
         options = {"started": self._started} if self._limit else {}
         try:
             outcome = await self._consumer.consume(delivery, patience=patience, **options)
@@ -85,6 +92,7 @@ class TimerRun[M]:
             raise
 
         self.done += 1
+        self._may_be_finished = isinstance(outcome, Duplicate)
         self._processed += isinstance(outcome, Processed)
         return outcome
 

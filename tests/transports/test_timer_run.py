@@ -53,6 +53,7 @@ class Billing:
     """The seconds that `due=` takes for each step, or a function of the run's number."""
     has_cursor: bool = True
     calls: Counter = field(default_factory=Counter)
+    requests: Counter = field(default_factory=Counter)
     events: list = field(default_factory=list)
     processed: int = 0
     runs: list = field(default_factory=list)
@@ -90,7 +91,7 @@ class Billing:
             parse=Occurrence.of,
             partition=lambda delivery: Occurrence.of(delivery).step,
             handler=self._bill,
-            store=MemoryStore("tenant", clock=clock),
+            store=MemoryStore("tenant", clock=clock, hook=lambda call: self.requests.update([call.operation])),
             placement=InboxMarker(DAY),
             effects=[effect, Effect(name="mail")] if self.calls_per_step else [],
             invocation_limit=self._invocation_limit(),
@@ -240,6 +241,18 @@ def test_duplicates_end_before_the_timeout(due_seconds, ending):
     assert len(billing.reports) == 1
 
 
+def test_a_run_continues_behind_finished_steps_however_slow_they_were():
+    billing = Billing(300, work_seconds=lambda tenant: 372 if tenant < 5 else 1, has_cursor=False)
+    runs = billing.run(times=3)
+    assert [(run.ending, run.processed) for run in runs] == [("failed", 4), ("finished", 300)]
+
+
+def test_a_run_of_new_steps_reads_only_its_first_marker():
+    billing = Billing(100)
+    billing.run()
+    assert billing.requests == {"read": 1, "commit": 100}
+
+
 def slow_at_first(seconds):
     return lambda tenant: 1 if tenant else seconds
 
@@ -317,10 +330,10 @@ class WithField(IdempotentConsumer):
 class WithAttribute(IdempotentConsumer):
     def __init__(self, **options):
         super().__init__(**options)
-        self.steps = 0
+        vars(self)["steps"] = 0  # Older versions of Python refuse an assignment to a subclass of a frozen class.
 
     async def consume(self, delivery, **options):
-        self.steps += 1
+        vars(self)["steps"] += 1
         return await super().consume(delivery, **options)
 
 

@@ -25,6 +25,10 @@ class DuplicateRate:
         """Whether reading the marker first is likely to save a request."""
         return self._lead >= _READ_FIRST_FROM
 
+    def expect_duplicate(self) -> None:
+        """Have the next delivery read its marker first. If that one is new, the delivery after it does not."""
+        self._lead = max(self._lead, _READ_FIRST_FROM)
+
     def count(self, outcomes: Iterable[Outcome | None]) -> None:
         """Count one delivery, or one group of deliveries that would share a commit."""
         kinds = {type(outcome) for outcome in outcomes}
