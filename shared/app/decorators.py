@@ -18,7 +18,7 @@ from .errors import DeclarationError, require
 from .function_builders import function_of, replace_user_function
 from .handles import Container, Dependency, Entity, Setting, Table
 from .http.resources import document_reader, is_document_id, projection
-from .once.declaration import DEFAULT_OUTPUTS, DEFAULT_TABLE, OnceDeclaration
+from .once.declaration import DEFAULT_KEY_RETENTION, DEFAULT_OUTPUTS, DEFAULT_TABLE, OnceDeclaration
 from .once.protected import ATTRIBUTE, Protected
 from .once.runner import Runner
 from .options import EventHubOptions, HttpOptions, QueueOptions, SubscriptionOptions, TimerOptions, WebhookOptions
@@ -195,7 +195,7 @@ class ConsumerApi(ABC):
         in_doubt: Literal["repeat", "stop", "stop_on_error"] = "repeat",
         outputs: Literal["repeat", "skip"] = DEFAULT_OUTPUTS,
         container: Container = DEFAULT_TABLE,
-        retention: timedelta = timedelta(days=28),
+        retention: timedelta = DEFAULT_KEY_RETENTION,
         wait: timedelta | None = None,
     ) -> Decorator:
         """Run any function once for each message id.
@@ -222,7 +222,7 @@ class ConsumerApi(ABC):
         * `container`: where the markers are kept. The default is a table in the app's storage account, which is created
           on first use.
         * `retention`: how long the marker of a finished message is kept. A copy that arrives later runs the function
-          again.
+          again. A stopped key does not expire.
         * `wait`: how long a call waits while another copy is running or the marker store is unavailable. The default is
           200 seconds for an HTTP trigger, and four minutes for other triggers, but at most half of `functionTimeout`.
         """

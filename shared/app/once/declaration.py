@@ -15,6 +15,8 @@ from ..handles import Container, Table
 
 DEFAULT_TABLE = Table("OnceKeys", "/id")
 """The table in the app's storage account that holds the keys by default. It is created on first use."""
+DEFAULT_KEY_RETENTION = timedelta(days=28)
+"""`is` tells this from an equal value that the user has chosen."""
 _NAME = re.compile(r"[A-Za-z0-9][\w.-]{0,99}", re.ASCII)
 
 
