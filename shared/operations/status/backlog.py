@@ -43,6 +43,8 @@ class Backlog:
     doubt: str = ""
     """Why it is unknown whether the source is stalled."""
     unread: Sequence[Unread] = ()
+    expired: int = 0
+    """The number of a hub's events that have expired unread."""
     interval: timedelta = timedelta()
     """The time between a timer's last run and its next one."""
 
