@@ -195,7 +195,7 @@ ALWAYS = [*range(-240, 120)]
 BROKER_CASES = {
     "queues-stand-still": {
         "the app stops": ((30, 120), broker("SERVICEBUS", ALWAYS, BEFORE) + broker("EVENTHUB", [], ALWAYS)),
-        "one message": ((15, 30), broker("SERVICEBUS", [1], [])),
+        "one message": ((15, 120), broker("SERVICEBUS", [1], [])),
         "read within ten minutes": (NEVER, broker("SERVICEBUS", [1], [9]) + broker("EVENTHUB", ALWAYS, [])),
     },
     "streams-stand-still": {
@@ -258,6 +258,16 @@ def test_a_rule_fires_exactly_for_its_incidents(rules, rule):
 def test_a_rule_on_a_brokers_metrics_fires_exactly_for_its_incidents(rules, rule, case):
     period, rows = BROKER_CASES[rule][case]
     assert Workspace(rows).breaches(rules[rule], 120).get("namespace") == every_evaluation(period)
+
+
+@pytest.mark.parametrize("delay", [15, 45, 120])
+def test_an_unread_batch_alerts_although_a_quiet_namespaces_metrics_are_exported_late(rules, delay):
+    def breaches(read):
+        rows = [row | {"exportedAt": START + delay * MINUTE} for row in broker("SERVICEBUS", [1, 2, 3], read)]
+        return Workspace(rows).breaches(rules["queues-stand-still"], 200).get("namespace")
+
+    assert breaches(read=[]) == every_evaluation((delay, 180))
+    assert breaches(read=[2, 3, 4]) is None
 
 
 @pytest.mark.parametrize(
