@@ -105,7 +105,7 @@ async def test_a_missing_container_is_reported_with_the_command_to_create_it(dat
 async def test_a_wrong_key_is_reported_without_showing_the_key(database: Database) -> None:
     wrong = base64.b64encode(b"wrong").decode()
     account = dataclasses.replace(Account.from_connection_string(database.server.connection_string), key=wrong)
-    with pytest.raises(ContainerUnusable, match="Access was refused") as unusable:
+    with pytest.raises(ContainerUnusable, match=r"Access was refused.*this machine's clock") as unusable:
         async with open_client(account):
             pass
     assert wrong not in f"{unusable.value} {account}"
