@@ -3,6 +3,9 @@
 `consumer:partition/session` is one session that has a document of its own. As an argument, `consumer:partition` means
 all lists of the partition. In output, it means the partition's own list or its only blocked session, so a session keeps
 the name that releases up to 0.10.0 gave it.
+
+`consumer:partition/` names the partition's own list beside other blocked sessions, so that `unblock` leaves those
+blocked. A repair includes them, because that list can have their later messages.
 """
 
 from urllib.parse import unquote
@@ -23,15 +26,20 @@ def name_of(address: Address) -> str:
     return f"{name}/{encoded}"
 
 
+def own_name_of(address: Address) -> str:
+    """Return the name of the partition's own list that tells it from the partition's other lists."""
+    return f"{name_of(address.of_partition)}/"
+
+
 def names_for(address: Address) -> set[str]:
     """Return the arguments that select a list."""
-    return {name_of(address), name_of(address.of_partition)}
+    return {name_of(address), name_of(address.of_partition), own_name_of(address)}
 
 
 def meanings_of(consumer: str, name: str) -> list[Address]:
     """Return the lists that a name could stand for. A partition key value can contain a slash too."""
     whole = name.removeprefix(f"{consumer}:")
     partition, _, encoded = whole.rpartition("/")
-    if partition and encoded:
-        return [Address(consumer, whole), Address(consumer, partition, unquote(encoded))]
+    if partition:
+        return [Address(consumer, whole), Address(consumer, partition, unquote(encoded) or None)]
     return [Address(consumer, whole)]

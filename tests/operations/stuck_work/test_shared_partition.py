@@ -114,6 +114,16 @@ async def test_unblocking_opens_what_the_name_stands_for_and_says_so(hotel, name
     assert len(await names(hotel)) == left
 
 
+async def test_the_printed_unblock_of_the_session_whose_id_is_the_partitions_leaves_the_others_blocked(hotel):
+    await block(hotel, "a", "b", "1")
+    [own] = [item for item in await listed(hotel) if item["name"] == PARTITION]
+    *_, unblocking = choices(own["next_step"])
+
+    for code in (0, 2):
+        assert (await hotel.cli(*with_reason(unblocking["arguments"]))).code == code
+        assert await names(hotel) == [f"{PARTITION}/a", f"{PARTITION}/b"]
+
+
 async def test_a_name_that_fits_a_session_and_a_partition_unblocks_neither(hotel):
     await block(hotel, "b")
     await hotel.deliver(booking("1/b", fault="Refused"), "other", QUEUE, session_id="1/b")
