@@ -180,6 +180,7 @@ async def test_finished_work_is_not_sent_under_another_key(clinic):
 async def test_an_expired_key_and_a_subscription_are_skipped(clinic, tmp_path):
     await clinic.fail("old")
     await clinic.fail("news", "mail")
+    await asyncio.sleep(1)  # A retention is rounded up to whole seconds.
     old, published = (await clinic.cli.json("dead-letters", "resubmit", "--all", *WHY, code=1))["results"]
     assert "--beyond-retention" in old["detail"]
     assert "every subscription" in published["detail"]

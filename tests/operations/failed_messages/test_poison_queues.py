@@ -366,6 +366,7 @@ async def test_an_edit_cannot_give_finished_work_another_key(shop, tmp_path):
 )
 async def test_a_message_that_could_run_twice_needs_beyond_retention(shop, queue, why):
     [name] = shop.poison(1, queue=f"{queue}-poison")
+    await asyncio.sleep(1)  # A retention is rounded up to whole seconds.
     [result] = (await shop.cli.json("dead-letters", "resubmit", name, *WHY, code=1))["results"]
     assert (why in result["detail"], shop.length(queue)) == (True, 0)
     step = (await shop.cli.json("dead-letters", "show", name))["next_step"]
