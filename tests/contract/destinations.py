@@ -126,7 +126,8 @@ async def service_bus(kind: DestinationKind, azure: AzureServices | None) -> Asy
         )
 
         async def receive() -> list[Delivery]:
-            messages = await receiver.receive_messages(100, max_wait_time=RECEIVE_TIMEOUT)
+            # If a message has arrived before this call, the SDK would wait the whole time for a second one.
+            messages = await receiver.receive_messages(1, max_wait_time=RECEIVE_TIMEOUT)
             return [delivery for message in messages for delivery in _delivered(message, name)]
 
         yield Target(
