@@ -146,6 +146,7 @@ async def test_a_dead_letter_of_the_earlier_queue_is_resubmitted_to_the_renamed_
         was_edited=False,
         unbound_body=None,
         successor=None,
+        enqueued_at=None,
         since=datetime.now(UTC),
     )
     services, source = (
