@@ -13,6 +13,7 @@ from ..operations.failed_messages.once_keys import FINISHED, SEND_AGAIN
 from ..operations.pending import Change, InvalidNames, Pending, change_each
 from ..operations.status.report import PENDING, with_next_steps
 from ..operations.steps import Step
+from ..operations.stuck_work.sessions import BlockedSession
 from ..operations.text import age, public_fields
 from .invocation import ExitCode
 from .operating import Operator, change_options, limit_option, limited, operator_command
@@ -126,5 +127,6 @@ def for_json(item: Pending) -> dict[str, str]:
 
 
 def subject(item: Pending) -> str:
-    session = f", session {item.session_id}" if item.session_id else ""
+    session_id = item.address.session_id if isinstance(item, BlockedSession) else None
+    session = f", session {session_id}" if session_id else ""
     return f"Message {item.message_id} ({item.owner}, partition {item.partition}{session})"

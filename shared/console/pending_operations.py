@@ -5,7 +5,8 @@ from dataclasses import dataclass
 from functools import partial
 
 from ..operations.pending import Change, Pending
-from ..operations.stuck_work import effects, outbox, session_steps, sessions
+from ..operations.stuck_work import effects, outbox, sessions
+from ..operations.stuck_work.sessions import steps as session_steps
 
 
 @dataclass(frozen=True, slots=True)

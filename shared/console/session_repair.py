@@ -4,8 +4,8 @@ from collections.abc import Sequence
 
 from ..operations.audit.trail import Audit
 from ..operations.environment.services import Services
-from ..operations.stuck_work.session_repair import Repair
-from ..operations.stuck_work.session_results import Repaired
+from ..operations.stuck_work.sessions.repair import Repair
+from ..operations.stuck_work.sessions.results import Repaired
 from .runs import Plan, Results, Row
 
 

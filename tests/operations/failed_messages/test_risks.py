@@ -20,7 +20,8 @@ from shared.idempotency import Delivery, Reason
 from shared.operations.audit.trail import Audit, find_actions
 from shared.operations.environment.services import Services
 from shared.operations.environment.target import DEV_SETTINGS, Target
-from shared.operations.stuck_work import effects, session_repair
+from shared.operations.stuck_work import effects
+from shared.operations.stuck_work.sessions import repair as session_repair
 from shared.parking.storage_account import API_VERSION
 from shared.transports.parking import ParkedEvent, Position
 from tests.operations.environment.test_exported_connections import clean_shell, select_azd_environment, write_settings  # noqa: F401

@@ -216,7 +216,7 @@ async def test_the_queued_copy_of_a_given_up_message_is_dropped(hotel, monkeypat
         outcomes = await session.work()
         await command
     else:
-        monkeypatch.setattr("shared.operations.stuck_work.session_repair._MAX_STALL", 0)
+        monkeypatch.setattr("shared.operations.stuck_work.sessions.repair._MAX_STALL", 0)
         await hotel.cli.json(*giving_up, code=1)
         outcomes = await session.work()
 

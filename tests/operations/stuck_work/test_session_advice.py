@@ -87,7 +87,7 @@ async def test_an_entry_of_a_replay_is_given_up(hotel, replay, monkeypatch):
     giving_up, _ = printed((await hotel.cli(*listing)).out)
 
     with monkeypatch.context() as nothing_to_wait_for:
-        nothing_to_wait_for.setattr("shared.operations.stuck_work.session_repair._MAX_STALL", 0)
+        nothing_to_wait_for.setattr("shared.operations.stuck_work.sessions.repair._MAX_STALL", 0)
         stopped = await follow(hotel, giving_up)
     assert "e0 is given up. 0 resubmitted." in stopped.out
     assert ("The first is e1" in stopped.out, "replay that again" in stopped.out) == (True, True)

@@ -16,8 +16,8 @@ from shared.idempotency.documents.ids import BACKLOG_PREFIX
 from shared.operations.audit.trail import Audit, find_actions
 from shared.operations.errors import Gaps, InvalidRequest
 from shared.operations.status.report import status
-from shared.operations.stuck_work import session_repair
-from shared.operations.stuck_work.session_repair import Repair
+from shared.operations.stuck_work.sessions import repair as session_repair
+from shared.operations.stuck_work.sessions.repair import Repair
 from shared.transports.cloud_events import deliveries_in
 from shared.transports.resubmission import as_first_sent
 from tests.support import previous_release
@@ -208,7 +208,7 @@ async def test_after_a_second_rejection_repair_comes_first_and_unblock_last(hote
 
 
 async def test_it_stops_if_the_app_does_not_run_and_loses_nothing(hotel, monkeypatch):
-    monkeypatch.setattr("shared.operations.stuck_work.session_repair._MAX_STALL", 0)
+    monkeypatch.setattr("shared.operations.stuck_work.sessions.repair._MAX_STALL", 0)
     await block(hotel, 3)
     [stopped] = (await hotel.cli.json("sessions", "repair", SESSION, *WHY, code=1))["results"]
     assert ("Check that the app is running" in stopped["next_step"]["advice"], hotel.counts(QUEUE)) == (True, (3, 0))
@@ -337,7 +337,7 @@ async def test_a_blocked_batch_is_not_sent_past_the_retention(hotel):
 
 
 async def test_it_stops_at_a_discarded_message_without_waiting_for_a_minute(hotel, monkeypatch):
-    monkeypatch.setattr("shared.operations.stuck_work.session_repair._MAX_STALL", float("inf"))
+    monkeypatch.setattr("shared.operations.stuck_work.sessions.repair._MAX_STALL", float("inf"))
     await block(hotel, 3)
     await fix(hotel)
     await hotel.cli.json("dead-letters", "discard", "--message-id", "m1", *WHY)

@@ -14,7 +14,8 @@ from shared.operations.environment.cosmos_queries import CosmosQueries
 from shared.operations.errors import InvalidRequest, Misconfigured
 from shared.operations.failed_messages import dead_letters
 from shared.operations.pending import change_each
-from shared.operations.stuck_work import effects, outbox, session_repair
+from shared.operations.stuck_work import effects, outbox
+from shared.operations.stuck_work.sessions import repair as session_repair
 from tests.support.hotel import booking
 from tests.support.hotel_failures import leases_ended  # noqa: F401
 from tests.support.terminal import WHY, run

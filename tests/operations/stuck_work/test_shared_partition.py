@@ -8,8 +8,8 @@ from azure.servicebus import ServiceBusMessage
 
 from shared.idempotency import Processed
 from shared.idempotency.ordering.backlog import Address
-from shared.operations.stuck_work import session_repair
-from shared.operations.stuck_work.session_letters import SessionLetters
+from shared.operations.stuck_work.sessions import repair as session_repair
+from shared.operations.stuck_work.sessions.letters import SessionLetters
 from tests.operations.stuck_work.test_session_repair import STORES, fix, working
 from tests.support.console import console, value_of  # noqa: F401
 from tests.support.hotel import booking

@@ -3,13 +3,13 @@
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field, replace
 
-from ...app import Service
-from ...idempotency.ordering.backlog import Address, length_of
-from ..environment.services import Services
-from ..pending import Pending
-from ..steps import Step
-from . import session_steps, sessions
-from .session_names import list_address, name_of
+from ....app import Service
+from ....idempotency.ordering.backlog import Address, length_of
+from ...environment.services import Services
+from ...steps import Step
+from . import blocked, steps
+from .model import BlockedSession
+from .names import name_of
 
 
 @dataclass(frozen=True, slots=True)
@@ -41,10 +41,12 @@ class Repaired:
 class Results:
     """Reports each session's result. A session whose own list is empty is open only if its partition's is too."""
 
-    def __init__(self, services: Services, repaired: Sequence[Pending], report: Callable[[Repaired], None]) -> None:
+    def __init__(
+        self, services: Services, repaired: Sequence[BlockedSession], report: Callable[[Repaired], None]
+    ) -> None:
         self._services = services
         self._report = report
-        self._held: dict[Address, list[Repaired]] = {list_address(session): [] for session in repaired}
+        self._held: dict[Address, list[Repaired]] = {session.address: [] for session in repaired}
         """For each list that this command repairs, the results of the sessions that wait for it."""
 
     async def add(self, address: Address, result: Repaired) -> None:
@@ -59,12 +61,12 @@ class Results:
             self._held[partition].append(result)
         else:
             async with self._services.calling(Service.COSMOS):
-                awaited = await sessions.current_list(self._services, partition)
+                awaited = await blocked.current_list(self._services, partition)
             self._report(_behind_partition(result, partition, length_of(awaited)))
 
 
 def _behind_partition(result: Repaired, partition: Address, waiting: int) -> Repaired:
     if not waiting:
         return result
-    step = result.next_step or session_steps.repairing(name_of(partition), "Repair the partition.")
+    step = result.next_step or steps.repairing(name_of(partition), "Repair the partition.")
     return replace(result, waiting=waiting, problem="Those block its whole partition.", next_step=step)

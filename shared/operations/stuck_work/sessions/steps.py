@@ -4,12 +4,12 @@ import json
 from collections.abc import Sequence
 from dataclasses import replace
 
-from ...idempotency import Delivery, Reason
-from ...idempotency.ordering.backlog import AWAITED, Address
-from ...idempotency.ordering.missing import Entry, exact_label_of, label_of, naming, traits_of
-from ..failed_messages.model import FailedMessage
-from ..pending import Pending
-from ..steps import IRREVERSIBLE, ONLY_CLEARS, WHY, Step, explaining, saving_body, unless_only_here
+from ....idempotency import Delivery, Reason
+from ....idempotency.ordering.backlog import Address
+from ....idempotency.ordering.missing import Entry, exact_label_of, label_of, naming, traits_of
+from ...failed_messages.model import FailedMessage
+from ...steps import IRREVERSIBLE, ONLY_CLEARS, WHY, Step, explaining, saving_body, unless_only_here
+from .model import BlockedSession
 
 AFTER_UNBLOCKING = "The session continues, and new messages overtake its failed ones, which stay dead-lettered."
 _ONLY_BLOCKED = "The first message was only blocked, so it needs no change."
@@ -166,12 +166,12 @@ def _resubmitting(letter: FailedMessage, *options: str) -> tuple[str, ...]:
     return "dead-letters", "resubmit", letter.name, *options, *successor, *WHY
 
 
-def with_correction(session: Pending, first: Entry, letter: FailedMessage, step: Step) -> Step:
+def with_correction(session: BlockedSession, first: Entry, letter: FailedMessage, step: Step) -> Step:
     """Add to a session's step what to do if the producer's correction of `letter` was taken for a later message.
 
     Repairing `letter` in another way would apply both, and giving it up would apply the correction out of order.
     """
-    with_its_id = sum(entry["messageId"] == first["messageId"] for entry in session.stored.body[AWAITED])
+    with_its_id = sum(entry["messageId"] == first["messageId"] for entry in session.entries)
     is_shared = traits_of(first) and with_its_id > 1
     if not is_shared or letter.reason not in (Reason.MALFORMED, Reason.REFUSED):
         return step
@@ -187,7 +187,7 @@ def with_correction(session: Pending, first: Entry, letter: FailedMessage, step:
     looking = Step(
         "Look for a correction among the later messages. One with the same id, but a new identity in its body, waits "
         "like any of them.",
-        explaining(session.session_id or session.partition),
+        explaining(session.address.session_id or session.partition),
         resubmitting,
     )
     return replace(step, advice=f"{_UNLESS_CORRECTED} {step.advice}", otherwise=looking)

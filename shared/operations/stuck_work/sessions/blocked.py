@@ -1,80 +1,93 @@
 """Lists the Service Bus sessions that a failed message has blocked, and changes what they wait for."""
 
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Collection, Iterable, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from datetime import datetime
 from itertools import batched
 
-from ...app import Service
-from ...idempotency import AfterRejection, CommitConflict, Replace
-from ...idempotency.ordering.backlog import AWAITED, Address, entries_of, line_id
-from ...idempotency.ordering.missing import Entry, exact_label_of, is_repeat, label_of
-from ...idempotency.ordering.session_changes import clear, give_up_first
-from ...idempotency.ordering.session_documents import address_of, blocked_lists, list_of, lists_for
-from ...idempotency.storage.store import MAX_DOCUMENTS_PER_READ, Body, read_across, read_latest
-from ..audit.trail import Audit
-from ..environment.cosmos_queries import Stored
-from ..environment.renames import caveat_for
-from ..environment.services import Services
-from ..errors import InvalidRequest
-from ..failed_messages.model import FailedMessage
-from ..pending import Pending, changing, only
-from ..search.resolver import MessageSearch
-from ..steps import Step
+from ....app import Service
+from ....idempotency import AfterRejection, CommitConflict, Replace
+from ....idempotency.ordering.backlog import Address, entries_of, line_id
+from ....idempotency.ordering.missing import Entry, exact_label_of, is_repeat, label_of
+from ....idempotency.ordering.session_changes import clear, give_up_first
+from ....idempotency.ordering.session_documents import address_of, blocked_lists, list_of, lists_for
+from ....idempotency.storage.store import MAX_DOCUMENTS_PER_READ, Body, read_across, read_latest
+from ...audit.trail import Audit
+from ...environment.renames import caveat_for
+from ...environment.services import Services
+from ...errors import InvalidRequest
+from ...failed_messages.model import FailedMessage
+from ...pending import changing, only
+from ...search.resolver import MessageSearch
+from ...steps import Step
 from .awaited_letters import AwaitedLetters
-from .session_names import list_address, name_of, names_for, own_name_of
-from .session_steps import AFTER_UNBLOCKING, going_on, without_letter
+from .model import BlockedSession
+from .names import name_of, names_for, own_name_of
+from .steps import AFTER_UNBLOCKING, going_on, without_letter
 
 BLOCKED = "blocked session"
 
 
-async def find(services: Services, names: Collection[str] | None = None) -> list[Pending]:
-    """List the sessions that cannot continue until a failed message is resubmitted. `stored` has the whole backlog.
+async def find(services: Services, names: Collection[str] | None = None) -> list[BlockedSession]:
+    """List the sessions that cannot continue until a failed message is resubmitted, or only the named ones.
 
     The age and the next step are those of a session whose first message has no dead letter. `status.with_next_steps`
     looks for one.
     """
     found = []
     for consumer, declared in services.consumers.items():
-        if not getattr(declared.consumer, "line", None):
-            continue
-        for name, exact, address, stored in await _blocked_documents(services, consumer, names):
-            async with services.calling(Service.COSMOS, timeout=None):
-                awaited = await entries_of(declared.consumer.store, address, list_of(stored.body))
-            if awaited:
-                whole = replace(stored, body={**stored.body, AWAITED: awaited})
-                found.append(_pending(services, name, exact, address, whole))
+        if getattr(declared.consumer, "line", None):
+            found += await _find_for_consumer(services, consumer, names)
     return found
 
 
-async def _blocked_documents(
-    services: Services, consumer: str, names: Collection[str] | None
-) -> list[tuple[str, str, Address, Stored]]:
-    """Return the name, exact name, address and document of each list that has entries, or only of the named ones."""
-    container = services.runtime.container_of(services.consumers[consumer])
-    listed = []
-    for stored in await services.queries(container).blocked_sessions(line_id(consumer)):
-        partition = Address(consumer, stored.partition)
-        addresses = blocked_lists(partition, stored.body)
-        is_alone = len(addresses) == 1
-        uses_released_name = is_alone and (names is None or name_of(partition) in names)
+async def _find_for_consumer(services: Services, consumer: str, names: Collection[str] | None) -> list[BlockedSession]:
+    declared = services.consumers[consumer]
+    container = services.runtime.container_of(declared)
+    found_through = {
+        address: stored
+        for stored in await services.queries(container).blocked_sessions(line_id(consumer))
+        for address in blocked_lists(Address(consumer, stored.partition), stored.body)
+    }
+    lists_in_partition = Counter(address.partition for address in found_through)
 
-        for address in addresses:
-            if names is None or not names_for(address).isdisjoint(names):
-                exact = name_of(address) if address.session_id or is_alone else own_name_of(address)
-                listed.append((name_of(partition if uses_released_name else address), exact, address, stored))
+    selected = [address for address in found_through if names is None or not names_for(address).isdisjoint(names)]
+    own_documents = await read_documents(services, consumer, [address for address in selected if address.session_id])
 
-    own = await read_documents(services, consumer, [address for *_, address, _ in listed if address.session_id])
-    documents = []
-    for name, exact, address, stored in listed:
-        if address in own:
-            # The partition's document was written when this session was blocked, or later.
-            documents.append((name, exact, address, replace(stored, body={**own[address], "_ts": stored.body["_ts"]})))
-        elif not address.session_id:
-            documents.append((name, exact, address, stored))
-    return documents
+    found = []
+    for address in selected:
+        stored = found_through[address]
+        document = own_documents.get(address) if address.session_id else stored.body
+        async with services.calling(Service.COSMOS, timeout=None):
+            entries = await entries_of(declared.consumer.store, address, list_of(document))
+        if not (document and entries):
+            continue
+
+        is_alone = lists_in_partition[address.partition] == 1
+        partition_name = name_of(address.of_partition)
+        uses_released_name = is_alone and (names is None or partition_name in names)
+        exact_name = name_of(address) if address.session_id or is_alone else own_name_of(address)
+        first, *behind = entries
+        step = not_found(services, exact_name, address, first) if blocks(services, consumer) else going_on(exact_name)
+        session = BlockedSession(
+            name=partition_name if uses_released_name else name_of(address),
+            exact_name=exact_name,
+            owner=consumer,
+            message_id=first["messageId"] or "",
+            partition=address.partition,
+            since=stored.written_at,  # The partition's document was written when the session was blocked, or later.
+            state=BLOCKED,
+            description=f"Waits for {label_of(first)} ({first['reason']}), with {len(behind):,} behind it.",
+            next_step=step,
+            stored=stored,
+            address=address,
+            document=document,
+            entries=entries,
+        )
+        found.append(session)
+    return found
 
 
 async def read_documents(services: Services, consumer: str, addresses: Iterable[Address]) -> dict[Address, Body]:
@@ -95,36 +108,12 @@ async def current_list(services: Services, address: Address) -> list[Entry]:
     return list_of(document.body if document else None)
 
 
-def _pending(services: Services, name: str, exact: str, address: Address, stored: Stored) -> Pending:
-    first, *behind = stored.body[AWAITED]
-    description = f"Waits for {label_of(first)} ({first['reason']}), with {len(behind):,} behind it."
-    is_blocking = blocks(services, address.consumer)
-    return Pending(
-        name=name,
-        exact_name=exact,
-        owner=address.consumer,
-        message_id=first["messageId"] or "",
-        partition=address.partition,
-        session_id=address.session_id,
-        since=stored.written_at,
-        state=BLOCKED,
-        description=description,
-        next_step=not_found(services, exact, address, first) if is_blocking else going_on(exact),
-        stored=stored,
-    )
-
-
 def not_found(services: Services, name: str, address: Address, first: Entry) -> Step:
     """Return the step for a session whose first message has no dead letter. A copy may wait for a deployment."""
     return replace(without_letter(name, address, first), caveat=caveat_for(services, address.consumer))
 
 
-def first_of(session: Pending) -> Entry:
-    first: Entry = session.stored.body[AWAITED][0]
-    return first
-
-
-def without_recorded_gaps(messages: Sequence[FailedMessage], blocked: Sequence[Pending]) -> list[FailedMessage]:
+def without_recorded_gaps(messages: Sequence[FailedMessage], blocked: Sequence[BlockedSession]) -> list[FailedMessage]:
     """Clear the `gap` of each message that one of the `blocked` sessions waits for.
 
     The broker can dead-letter a message whose gap is already recorded, for example when its resubmitted copy expires.
@@ -134,14 +123,11 @@ def without_recorded_gaps(messages: Sequence[FailedMessage], blocked: Sequence[P
     unreadable = {
         letter.name
         for session in blocked
-        for entry in session.stored.body[AWAITED]
-        for letter in letters.unreadable(list_address(session), entry)
+        for entry in session.entries
+        for letter in letters.unreadable(session.address, entry)
     }
     awaited = {
-        (list_address(session), entry["messageId"])
-        for session in blocked
-        for entry in session.stored.body[AWAITED]
-        if entry["messageId"]
+        (session.address, entry["messageId"]) for session in blocked for entry in session.entries if entry["messageId"]
     }
 
     def is_awaited(message: FailedMessage) -> bool:
@@ -154,13 +140,13 @@ def without_recorded_gaps(messages: Sequence[FailedMessage], blocked: Sequence[P
     return [replace(message, gap=None) if is_awaited(message) else message for message in messages]
 
 
-async def unblock(services: Services, name: str, audit: Audit | None) -> Pending:
+async def unblock(services: Services, name: str, audit: Audit | None) -> BlockedSession:
     """Let a Service Bus session continue without the failed messages that block it. They stay dead-lettered.
 
     A name without a slash and a session id stands for all sessions of its partition. This cannot be undone.
     """
     found = await by_names(services, [name])
-    named = [session for session in found if not (session.session_id and name == own_name_of(list_address(session)))]
+    named = [session for session in found if not (session.address.session_id and name == own_name_of(session.address))]
     if not named:
         raise InvalidRequest(f"{name} is not blocked, but other sessions of its partition are.", ("sessions", "list"))
     if len({session.partition for session in named}) > 1:  # Partition `a/b`, and session `b` of partition `a`.
@@ -170,35 +156,35 @@ async def unblock(services: Services, name: str, audit: Audit | None) -> Pending
     if audit:
         for session in named:
             async with changing(services, audit, "unblock", session, timeout=None) as store:
-                await clear(store, list_address(session))
+                await clear(store, session.address)
     if len(named) == 1:
         return named[0]
 
     last = named[-1]
     consequence = f"This applies to all {len(named):,} blocked sessions of the partition. {AFTER_UNBLOCKING}"
-    name = name_of(list_address(last).of_partition)
-    return replace(last, name=name, exact_name=name, session_id=None, consequence=consequence)
+    name = name_of(last.address.of_partition)
+    return replace(last, name=name, exact_name=name, address=last.address.of_partition, consequence=consequence)
 
 
-def waiting_first_for(sessions: Sequence[Pending], name: str, label: str) -> Pending:
+def waiting_first_for(sessions: Sequence[BlockedSession], name: str, label: str) -> BlockedSession:
     """Choose among the sessions that have this name the one whose first message is to be given up.
 
     Raises `InvalidRequest` unless exactly one fits.
     """
-    fitting = [session for session in sessions if label in _labels_of(first_of(session))]
+    fitting = [session for session in sessions if label in _labels_of(session.first)]
     if not fitting:
-        waits = f"{sessions[0].full_name} waits for {exact_label_of(first_of(sessions[0]))}"
+        waits = f"{sessions[0].full_name} waits for {exact_label_of(sessions[0].first)}"
         if len(sessions) == 1:
             raise InvalidRequest(f"Only the first message can be given up, and {waits}.")
         problem = f"Only a first message can be given up, and no session of {name} waits for {label} first."
         raise InvalidRequest(problem, ("sessions", "list"))
 
     # Giving up a session's message also removes its repeat. Any other entry of the partition's list has no other name.
-    own = [session for session in fitting if session.session_id]
+    own = [session for session in fitting if session.address.session_id]
     others = [
         session
         for session in fitting
-        if not session.session_id and not any(_repeats(session, earlier) for earlier in own)
+        if not session.address.session_id and not any(_repeats(session, earlier) for earlier in own)
     ]
     return only(others or own, name, "sessions")
 
@@ -207,25 +193,25 @@ def _labels_of(entry: Entry) -> tuple[str, str]:
     return exact_label_of(entry), label_of(entry)
 
 
-def _repeats(session: Pending, earlier: Pending) -> bool:
-    return session.partition == earlier.partition and is_repeat(first_of(session), first_of(earlier))
+def _repeats(session: BlockedSession, earlier: BlockedSession) -> bool:
+    return session.partition == earlier.partition and is_repeat(session.first, earlier.first)
 
 
-def check_repair(services: Services, session: Pending) -> None:
+def check_repair(services: Services, session: BlockedSession) -> None:
     """Raise `InvalidRequest` unless the session can be repaired."""
     if not blocks(services, session.owner):
         raise InvalidRequest(session.next_step.advice, session.next_step.arguments)
 
 
-async def give_up(services: Services, session: Pending, audit: Audit) -> None:
+async def give_up(services: Services, session: BlockedSession, audit: Audit) -> None:
     """Stop waiting for the session's first message, and have the app drop the copies that are still queued."""
-    first = first_of(session)
+    first = session.first
     now = await _database_time(services, session)
     async with changing(services, audit, "give up", session, {"without": label_of(first)}, {"entry": first}) as store:
-        await give_up_first(store, list_address(session), exact_label_of(first), now)
+        await give_up_first(store, session.address, exact_label_of(first), now)
 
 
-async def _database_time(services: Services, session: Pending) -> datetime:
+async def _database_time(services: Services, session: BlockedSession) -> datetime:
     """Write the partition's document back unchanged, and return the time that the database gives that write.
 
     The app compares the result with enqueued times. If it came from an operator's clock that is ahead, the app would
@@ -251,7 +237,7 @@ def blocks(services: Services, consumer: str) -> bool:
     return line is not None and line.after_rejection is AfterRejection.STOP
 
 
-async def by_names(services: Services, names: Sequence[str], *, may_be_open: bool = False) -> list[Pending]:
+async def by_names(services: Services, names: Sequence[str], *, may_be_open: bool = False) -> list[BlockedSession]:
     """Find each blocked session by its name, or else by the id, identity or key of a message that it waits for.
 
     The name of a dead letter is not tried, because `orders:1` can also be the name of another session. With
@@ -262,7 +248,7 @@ async def by_names(services: Services, names: Sequence[str], *, may_be_open: boo
     blocked = await find(services, set(names) if are_names else None)
     by_name = defaultdict(list)
     for session in blocked:
-        for name in names_for(list_address(session)):
+        for name in names_for(session.address):
             by_name[name].append(session)
 
     blocking = tuple(f"{consumer}:" for consumer in services.consumers if blocks(services, consumer))
@@ -273,22 +259,22 @@ async def by_names(services: Services, names: Sequence[str], *, may_be_open: boo
             found += by_name[name]
         elif not (may_be_open and name.startswith(blocking)):
             meant = await _by_message(search, [] if name.startswith(prefixes) else blocked, name)
-            alike = by_name[name_of(list_address(meant))]
+            alike = by_name[name_of(meant.address)]
             found += (replace(session, risk=meant.risk) for session in alike if session.partition == meant.partition)
 
     # A session's own entries are older than those in its partition's list, so a repair must send them first.
-    distinct = {list_address(session): session for session in found}
-    return sorted(distinct.values(), key=lambda session: session.session_id is None)
+    distinct = {session.address: session for session in found}
+    return sorted(distinct.values(), key=lambda session: session.address.session_id is None)
 
 
-async def _by_message(search: MessageSearch, blocked: Sequence[Pending], id: str) -> Pending:
+async def _by_message(search: MessageSearch, blocked: Sequence[BlockedSession], id: str) -> BlockedSession:
     if not blocked:
         return only([], id, "sessions")
     named = await search.named(id)
 
     found = []
     for session in blocked:
-        entries = session.stored.body[AWAITED]
+        entries = session.entries
         if any(entry["messageId"] == id for entry in entries):
             found.append(session)
         elif keys := [entry["key"] for entry in entries if named.fits(entry["key"], session.partition)]:

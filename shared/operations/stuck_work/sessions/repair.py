@@ -10,28 +10,29 @@ from collections.abc import Callable, Sequence
 from contextlib import aclosing, suppress
 from dataclasses import dataclass, field, replace
 
-from ...app import Declared, Service
-from ...idempotency import Clock, Reason, Rejection
-from ...idempotency.ordering.backlog import AWAITED, Address, entries_of, length_of
-from ...idempotency.ordering.missing import Entry, label_of
-from ...idempotency.storage.store import read_latest
-from ..audit.trail import Audit
-from ..environment.renames import caveat_for
-from ..environment.services import Services
-from ..errors import Gaps, InvalidRequest
-from ..failed_messages.dead_letters import DeadLetters
-from ..failed_messages.dropped_copies import note_versions
-from ..failed_messages.model import FailedMessage
-from ..failed_messages.other_readers import note_other_readers
-from ..failed_messages.redelivery import redelivery_to
-from ..failed_messages.remedies import next_step
-from ..pending import MAX_NAMES, Pending
-from ..steps import Step
-from . import session_steps, sessions
+from ....app import Declared, Service
+from ....idempotency import Clock, Reason, Rejection
+from ....idempotency.ordering.backlog import AWAITED, Address, entries_of, length_of
+from ....idempotency.ordering.missing import Entry, label_of
+from ....idempotency.storage.store import read_latest
+from ...audit.trail import Audit
+from ...environment.renames import caveat_for
+from ...environment.services import Services
+from ...errors import Gaps, InvalidRequest
+from ...failed_messages.dead_letters import DeadLetters
+from ...failed_messages.dropped_copies import note_versions
+from ...failed_messages.model import FailedMessage
+from ...failed_messages.other_readers import note_other_readers
+from ...failed_messages.redelivery import redelivery_to
+from ...failed_messages.remedies import next_step
+from ...pending import MAX_NAMES
+from ...steps import Step
+from . import blocked, steps
 from .awaited_letters import lists_of, one_to_send
-from .session_letters import Obstacle, SessionLetters
-from .session_names import list_address, meanings_of, name_of, names_for
-from .session_results import Repaired, Results
+from .letters import Obstacle, SessionLetters
+from .model import BlockedSession
+from .names import meanings_of, name_of, names_for
+from .results import Repaired, Results
 
 _AHEAD = 100
 """About this many copies are under way. If one is rejected, those behind it are dead-lettered again."""
@@ -76,21 +77,21 @@ class Repair:
             raise InvalidRequest(f"At most {MAX_NAMES:,} sessions can be repaired at once, not {len(names):,}.")
         if self.without is not None and len(names) > 1:
             raise InvalidRequest("A message can be given up in only one session at a time.")
-        blocked = await sessions.by_names(self.services, names, may_be_open=self.without is None)
-        for session in blocked:
-            sessions.check_repair(self.services, session)
+        found = await blocked.by_names(self.services, names, may_be_open=self.without is None)
+        for session in found:
+            blocked.check_repair(self.services, session)
             if session.risk:
                 self.gaps.warn(session.risk)
         # A session can be open because this command was interrupted. Its dead letters must then still be removed.
-        are_open = await self._open_sessions(names, blocked)
-        self.selected.extend([*(session.full_name for session in blocked), *map(name_of, are_open)])
-        if self.without is not None and blocked:
-            blocked = [sessions.waiting_first_for(blocked, names[0], self.without)]
+        are_open = await self._open_sessions(names, found)
+        self.selected.extend([*(session.full_name for session in found), *map(name_of, are_open)])
+        if self.without is not None and found:
+            found = [blocked.waiting_first_for(found, names[0], self.without)]
 
-        total = sum(len(session.stored.body[AWAITED]) for session in blocked)
+        total = sum(len(session.entries) for session in found)
         passed = 0
         for consumer, declared in self.services.consumers.items():
-            own = [session for session in blocked if session.owner == consumer]
+            own = [session for session in found if session.owner == consumer]
             opened = [address for address in are_open if address.consumer == consumer]
             if not own and not opened:
                 continue
@@ -109,13 +110,13 @@ class Repair:
                 await letters.read()
                 try:
                     for session in own:
-                        passed += len(session.stored.body[AWAITED])
+                        passed += len(session.entries)
                         result = await self._repair(session, letters, passed, total)
                         if not result.problem:
-                            opened.append(list_address(session))
-                        await results.add(list_address(session), replace(result, given_up=self.without))
+                            opened.append(session.address)
+                        await results.add(session.address, replace(result, given_up=self.without))
                 finally:
-                    is_finished = bool(self.audit) and all(list_address(session) in opened for session in own)
+                    is_finished = bool(self.audit) and all(session.address in opened for session in own)
                     self._describe_copies(declared, letters, is_finished=is_finished)
                 await letters.clear_up(set(opened), self.gaps)
 
@@ -129,10 +130,10 @@ class Repair:
         for warning in letters.warnings:
             self.gaps.warn(warning)
 
-    async def _open_sessions(self, names: Sequence[str], blocked: Sequence[Pending]) -> list[Address]:
-        """Return the sessions whose names fit none of the `blocked` ones. Any other name is the id of a message."""
+    async def _open_sessions(self, names: Sequence[str], found: Sequence[BlockedSession]) -> list[Address]:
+        """Return the sessions whose names fit none of the `found` ones. Any other name is the id of a message."""
         prefixes = tuple(f"{consumer}:" for consumer in self.services.consumers)
-        others = set(names).difference(*(names_for(list_address(session)) for session in blocked))
+        others = set(names).difference(*(names_for(session.address) for session in found))
         return [await self._open_session(name) for name in sorted(others) if name.startswith(prefixes)]
 
     async def _open_session(self, name: str) -> Address:
@@ -152,8 +153,8 @@ class Repair:
         )
         raise InvalidRequest(problem, ("sessions", "list"))
 
-    async def _repair(self, session: Pending, letters: SessionLetters, passed: int, total: int) -> Repaired:
-        entries = session.stored.body[AWAITED]
+    async def _repair(self, session: BlockedSession, letters: SessionLetters, passed: int, total: int) -> Repaired:
+        entries = session.entries
 
         def show(waiting: int) -> None:
             self.progress(passed - min(waiting, len(entries)), total)
@@ -162,11 +163,11 @@ class Repair:
             # If its dead letter stayed, `status` would advise resubmitting it after its successors.
             batch = await letters.discard_first(session, self.gaps)
             if self.audit:
-                await sessions.give_up(self.services, session, self.audit)
+                await blocked.give_up(self.services, session, self.audit)
             if batch:
                 waiting = len(entries) - 1
                 problem = f"{batch.name} still holds the event that is given up." if waiting else ""
-                return Repaired(session.name, 0, waiting, problem, session_steps.removing_event(batch))
+                return Repaired(session.name, 0, waiting, problem, steps.removing_event(batch))
 
         awaited = entries if self.without is None else entries[1:]
         repair = _SessionRepair(self.services, session, awaited, letters)
@@ -213,13 +214,15 @@ class _Stall:
 
 
 class _SessionRepair:
-    def __init__(self, services: Services, session: Pending, entries: Sequence[Entry], letters: SessionLetters) -> None:
+    def __init__(
+        self, services: Services, session: BlockedSession, entries: Sequence[Entry], letters: SessionLetters
+    ) -> None:
         """`entries` are the messages that the session waits for at the start, without one that was just given up."""
         self._entries = entries
         self._services = services
         self._session = session
         self._letters = letters
-        self._address = list_address(session)
+        self._address = session.address
         self._sent_before = len(letters.sent)
         self._first: Entry | None = None
         self._sent_before_its_turn = 0
@@ -235,7 +238,7 @@ class _SessionRepair:
         while True:
             is_searching = stall.begin_search(is_first_missing=is_first_missing)
             arrived = await self._letters.read(from_start=is_searching)
-            awaited = await sessions.current_list(self._services, self._address)
+            awaited = await blocked.current_list(self._services, self._address)
             waiting = length_of(awaited)
             show(waiting)
             if not awaited:
@@ -260,7 +263,7 @@ class _SessionRepair:
                 return await self._stopped_by(obstacle, waiting)
             if is_stalled:
                 problem = f"That number has not fallen for {_MAX_STALL:g} seconds."
-                return self._result(waiting, problem, session_steps.stalled(session.full_name))
+                return self._result(waiting, problem, steps.stalled(session.full_name))
 
             await consumer.clock.sleep(_LAST_POLL if waiting < _AHEAD else _POLL)
 
@@ -269,14 +272,14 @@ class _SessionRepair:
         copies = self._letters.copies(self._session, first)
         own_lists = {address for letter in copies for address in lists_of(letter) if address.session_id}
         for address in sorted(own_lists - {self._address}, key=name_of):
-            if await sessions.current_list(self._services, address):
+            if await blocked.current_list(self._services, address):
                 name = name_of(address)
-                step = session_steps.repairing(name, "Repair that session first.")
+                step = steps.repairing(name, "Repair that session first.")
                 return self._result(waiting, f"The first belongs to {name}, which is still blocked.", step)
 
         if self._is_blocked_in_its_turn(first, copies):
             problem = f"The app keeps blocking {label_of(first)}, although it is the first."
-            return self._result(waiting, problem, session_steps.other_code_runs(self._session.full_name))
+            return self._result(waiting, problem, steps.other_code_runs(self._session.full_name))
         return None
 
     def _is_blocked_in_its_turn(self, first: Entry, copies: Sequence[FailedMessage]) -> bool:
@@ -303,14 +306,14 @@ class _SessionRepair:
     async def _stopped_by(self, obstacle: Obstacle, waiting: int) -> Repaired:
         name, first, letter = self._session.full_name, obstacle.entry, obstacle.letter
         if letter is None:
-            step = sessions.not_found(self._services, name, self._address, first)
+            step = blocked.not_found(self._services, name, self._address, first)
             return self._result(waiting, f"The first is {label_of(first)}.", step)
 
         problem = f"{letter.name} was rejected as {letter.reason}. {letter.description}".rstrip()
         if obstacle.refusal:
             problem = f"{letter.name} cannot be resubmitted as it is. {obstacle.refusal}"
         if obstacle.is_unreadable:
-            step = session_steps.unreadable(name, first, letter)
+            step = steps.unreadable(name, first, letter)
         else:
             step = await self._step_for(letter, obstacle)
         return self._result(waiting, problem, replace(step, caveat=caveat_for(self._services, letter.successor)))
@@ -318,13 +321,13 @@ class _SessionRepair:
     async def _step_for(self, letter: FailedMessage, obstacle: Obstacle) -> Step:
         name, first = self._session.full_name, obstacle.entry
         own_step = await next_step(self._services, self._letters.source, replace(letter, gap=None))
-        step = session_steps.with_letter(name, first, letter, own_step)
+        step = steps.with_letter(name, first, letter, own_step)
 
         # Another repair would stop here again. The advice on a missing id or an unknown type says what to change.
         names_change = letter.reason in (Reason.NO_STABLE_KEY, Reason.MALFORMED)
         if obstacle.refusal and step.arguments[:2] == ("sessions", "repair") and not names_change:
-            step = session_steps.correcting(name, first, letter)
-        return session_steps.with_correction(self._session, first, letter, step)
+            step = steps.correcting(name, first, letter)
+        return steps.with_correction(self._session, first, letter, step)
 
     def _result(self, waiting: int = 0, problem: str = "", step: Step | None = None) -> Repaired:
         resubmitted = len(self._letters.sent) - self._sent_before

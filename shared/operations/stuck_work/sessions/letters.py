@@ -7,29 +7,28 @@ from contextlib import aclosing
 from dataclasses import dataclass, replace
 from itertools import batched
 
-from ...app import Service
-from ...idempotency import Reason
-from ...idempotency.ordering.backlog import AWAITED, Address
-from ...idempotency.ordering.missing import Entry
-from ...idempotency.ordering.session_documents import list_of
-from ...idempotency.storage.store import MAX_DOCUMENTS_PER_READ
-from ..audit.trail import Audit
-from ..environment.services import Services
-from ..errors import Gaps, gather
-from ..failed_messages.dead_letters import DeadLetters, Feed
-from ..failed_messages.dropped_copies import KEPT
-from ..failed_messages.identification import deliveries_of, is_ignored
-from ..failed_messages.lock_errors import NotOpened
-from ..failed_messages.model import RESUBMITTED, FailedMessage, OpenMessage
-from ..failed_messages.prediction import Advice, Prediction, predict
-from ..failed_messages.redelivery import Copy, Redelivery
-from ..failed_messages.resubmission import Discard, Resubmission, Result, warnings_for
-from ..failed_messages.session_order import SessionOrder
-from ..pending import Pending
-from ..text import first_names
+from ....app import Service
+from ....idempotency import Reason
+from ....idempotency.ordering.backlog import Address
+from ....idempotency.ordering.missing import Entry
+from ....idempotency.ordering.session_documents import list_of
+from ....idempotency.storage.store import MAX_DOCUMENTS_PER_READ
+from ...audit.trail import Audit
+from ...environment.services import Services
+from ...errors import Gaps, gather
+from ...failed_messages.dead_letters import DeadLetters, Feed
+from ...failed_messages.dropped_copies import KEPT
+from ...failed_messages.identification import deliveries_of, is_ignored
+from ...failed_messages.lock_errors import NotOpened
+from ...failed_messages.model import RESUBMITTED, FailedMessage, OpenMessage
+from ...failed_messages.prediction import Advice, Prediction, predict
+from ...failed_messages.redelivery import Copy, Redelivery
+from ...failed_messages.resubmission import Discard, Resubmission, Result, warnings_for
+from ...failed_messages.session_order import SessionOrder
+from ...text import first_names
 from .awaited_letters import AwaitedLetters, lists_of, one_to_send
-from .session_names import list_address
-from .sessions import read_documents
+from .blocked import read_documents
+from .model import BlockedSession
 
 _NAMES_SHOWN = 10
 _IGNORED = f"Its type is ignored, so the copy only releases its session. {KEPT}"
@@ -78,10 +77,10 @@ class SessionLetters:
         self._all += arrived
         return arrived
 
-    def copies(self, session: Pending, entry: Entry) -> list[FailedMessage]:
-        return self._index.copies(list_address(session), entry)
+    def copies(self, session: BlockedSession, entry: Entry) -> list[FailedMessage]:
+        return self._index.copies(session.address, entry)
 
-    async def send(self, session: Pending, entries: Sequence[Entry]) -> Obstacle | None:
+    async def send(self, session: BlockedSession, entries: Sequence[Entry]) -> Obstacle | None:
         """Send a copy for each of `entries` that has none under way, up to the first obstacle."""
         due, obstacle = self._due(session, entries)
         # Peeking again leaves out a dead letter that another operator has discarded since it was first seen.
@@ -130,7 +129,7 @@ class SessionLetters:
         return warnings_for(self._at_risk.values())
 
     def _due(
-        self, session: Pending, entries: Sequence[Entry]
+        self, session: BlockedSession, entries: Sequence[Entry]
     ) -> tuple[list[tuple[int, FailedMessage]], Obstacle | None]:
         """Return the dead letters to send, each with the index of its first entry. A batch of events has several."""
         due: dict[str, tuple[int, FailedMessage]] = {}
@@ -139,7 +138,7 @@ class SessionLetters:
         for index, entry in enumerate(entries):
             copies = self.copies(session, entry)
             if not copies:
-                unreadable = next(iter(self._index.unreadable(list_address(session), entry)), None)
+                unreadable = next(iter(self._index.unreadable(session.address, entry)), None)
                 return list(due.values()), Obstacle(index, entry, unreadable, is_unreadable=bool(unreadable))
             letter = one_to_send(copies)
             session_ids.add(letter.session_id)
@@ -170,9 +169,9 @@ class SessionLetters:
         predicted = await predict(self._declared.consumer, [deliveries[name] for name in doubtful])
         return predictions | dict(zip(doubtful, predicted, strict=True))
 
-    async def discard_first(self, session: Pending, gaps: Gaps) -> FailedMessage | None:
+    async def discard_first(self, session: BlockedSession, gaps: Gaps) -> FailedMessage | None:
         """Discard the dead letters of the first message. A batch that holds other events too is kept, and returned."""
-        first, *later = session.stored.body[AWAITED]
+        first, *later = session.entries
         # An entry that has only an id also matches the later messages that share it.
         still_awaited = {entry["key"] for entry in later} - {first["key"]}
         copies = self.copies(session, first)

@@ -3,11 +3,11 @@
 from collections import defaultdict
 from collections.abc import Container, Iterable, Iterator, Sequence
 
-from ...idempotency import Reason
-from ...idempotency.ordering.backlog import Address
-from ...idempotency.ordering.missing import Entry, Name, is_same, names_of
-from ...idempotency.ordering.session_documents import address_of, lists_for
-from ..failed_messages.model import FailedMessage
+from ....idempotency import Reason
+from ....idempotency.ordering.backlog import Address
+from ....idempotency.ordering.missing import Entry, Name, is_same, names_of
+from ....idempotency.ordering.session_documents import address_of, lists_for
+from ...failed_messages.model import FailedMessage
 
 _INVALID = (Reason.MALFORMED, Reason.NO_STABLE_KEY, Reason.TOO_LARGE)
 

@@ -10,12 +10,7 @@ blocked. A repair includes them, because that list can have their later messages
 
 from urllib.parse import unquote
 
-from ...idempotency.ordering.backlog import Address
-from ..pending import Pending
-
-
-def list_address(session: Pending) -> Address:
-    return Address(session.owner, session.partition, session.session_id)
+from ....idempotency.ordering.backlog import Address
 
 
 def name_of(address: Address) -> str:
