@@ -30,10 +30,10 @@ from shared.operations.stuck_work import outbox
 from tests.console.test_console_sessions import page_with
 from tests.operations.environment.test_exported_connections import clean_shell, select_azd_environment  # noqa: F401
 from tests.operations.status.test_live import World
-from tests.operations.stuck_work.test_session_repair import settle_next, working
 from tests.support.console import console_for, value_of
 from tests.support.hotel import booking
 from tests.support.hotel_failures import reject
+from tests.support.hotel_sessions import settle_next, working
 from tests.support.hotel_states import REFUSAL
 from tests.support.terminal import WHY, at_terminal, choices, with_reason
 

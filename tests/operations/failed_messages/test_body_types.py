@@ -9,10 +9,10 @@ from azure.servicebus.amqp import AmqpAnnotatedMessage, AmqpMessageBodyType
 
 from local.amqp import Section, encode_section
 from shared.app import IdempotentApp, Topology
-from tests.operations.stuck_work.test_session_repair import fix, settle_next, working
 from tests.support.amqp_types import message, send
 from tests.support.console import console  # noqa: F401
 from tests.support.hotel import book, booking
+from tests.support.hotel_sessions import fix, settle_next, working
 from tests.support.terminal import with_reason
 
 APP = f"{__name__}:app"

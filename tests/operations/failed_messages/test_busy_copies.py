@@ -11,9 +11,9 @@ from shared.app import IdempotentApp
 from shared.idempotency import Delivery, Effect, Processed, Reason, Refused, UnitOfWork
 from shared.operations.failed_messages import redelivery
 from shared.transports.parking import ParkedEvent, Position
-from tests.operations.stuck_work.test_session_repair import settle_next
 from tests.support.console import console  # noqa: F401
 from tests.support.hotel import Booking, booking
+from tests.support.hotel_sessions import settle_next
 from tests.support.terminal import WHY
 from tests.support.waiting import eventually
 

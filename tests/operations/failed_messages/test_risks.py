@@ -26,10 +26,10 @@ from shared.parking.storage_account import API_VERSION
 from shared.transports.parking import ParkedEvent, Position
 from tests.operations.environment.test_exported_connections import clean_shell, select_azd_environment, write_settings  # noqa: F401
 from tests.operations.risks_app import Crash, app, print_label
-from tests.operations.stuck_work.test_session_repair import batch_of, send, working
 from tests.support.console import console_for, value_of
 from tests.support.hotel import booking
 from tests.support.hotel_failures import leases_ended  # noqa: F401
+from tests.support.hotel_sessions import batch_of, send, working
 from tests.support.terminal import WHY, at_terminal
 
 APP = "tests.operations.risks_app:app"

@@ -9,7 +9,7 @@ from azure.servicebus import ServiceBusMessage
 from shared.idempotency import Delivery
 from shared.operations.errors import Gaps
 from shared.operations.status.report import status
-from tests.operations.stuck_work.test_session_repair import settle_next
+from tests.support.hotel_sessions import settle_next
 from tests.support.terminal import choices, with_reason
 
 APP = "tests.operations.documents_app:app"

@@ -12,7 +12,9 @@ import pytest
 from azure.servicebus import ServiceBusMessage
 
 from shared.idempotency import Holding, Line, Versions
-from tests.operations.stuck_work.test_session_repair import (
+from tests.support.console import console  # noqa: F401
+from tests.support.hotel import booking
+from tests.support.hotel_sessions import (
     QUEUE,
     SESSION,
     batch_of,
@@ -23,8 +25,6 @@ from tests.operations.stuck_work.test_session_repair import (
     settle_next,
     working,
 )
-from tests.support.console import console  # noqa: F401
-from tests.support.hotel import booking
 from tests.support.terminal import WHY, choices, with_reason
 
 APP = "tests.operations.stores_app:app"

@@ -10,9 +10,9 @@ from shared.idempotency import Processed
 from shared.idempotency.ordering.backlog import Address
 from shared.operations.stuck_work.sessions import repair as session_repair
 from shared.operations.stuck_work.sessions.letters import SessionLetters
-from tests.operations.stuck_work.test_session_repair import STORES, fix, working
 from tests.support.console import console, value_of  # noqa: F401
 from tests.support.hotel import booking
+from tests.support.hotel_sessions import STORES, fix, working
 from tests.support.terminal import WHY, choices, with_reason
 
 APP = "tests.operations.stores_app:app"

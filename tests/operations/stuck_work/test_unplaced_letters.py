@@ -16,8 +16,8 @@ from shared.idempotency import TransientFailure
 from shared.operations.environment.services import Services
 from shared.operations.environment.target import Target
 from shared.operations.stuck_work.sessions import repair as session_repair
-from tests.operations.stuck_work.test_session_repair import block, fix, next_step, send, working
 from tests.support.hotel import Booking, book, booking
+from tests.support.hotel_sessions import block, fix, next_step, send, working
 from tests.support.terminal import WHY, Terminal, choices, with_reason
 
 APP = "tests.operations.stuck_work.test_unplaced_letters:app"
