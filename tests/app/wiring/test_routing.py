@@ -340,6 +340,25 @@ async def test_a_rejection_stops_its_session_until_the_message_is_resubmitted(su
     assert await fixed.consumer.consume_all([resubmitted, second]) == [Processed(-500), Processed(-1000)]
 
 
+async def test_a_worker_whose_first_message_is_blocked_gives_each_later_type_its_own_handler_and_versions():
+    def deployed():
+        both = {"sessions": True, "identity": BodyField("id")}
+        queue = {"requiresSession": True, "duplicateDetectionHistoryTimeWindow": None}
+        app = new_app(topology=Topology.from_json({"queues": {"ledger": queue}}), strict=False)
+        return ledger(app=app, both=both, versions=Versions(BodyField("revision"), entity="account"))
+
+    def message(id, subject, account, **fields):
+        return delivery(id, subject, {"id": id, "account": account, "cents": 5, **fields}, session_id=account)
+
+    earlier_worker, store = running(deployed())
+    assert (await earlier_worker.consumer.consume(message("1", "Deposited", "a", cents="many"))).reason == "Malformed"
+    consumer = running(deployed(), store)[0].consumer
+    assert (await consumer.consume(message("2", "Deposited", "a"))).reason is Reason.BLOCKED
+
+    assert await consumer.consume(message("3", "Withdrawn", "b", revision=2)) == Processed(-5)
+    assert isinstance(await consumer.consume(message("4", "Withdrawn", "b", revision=1)), Stale)
+
+
 async def test_an_invalid_field_stops_the_session_of_a_consumer_without_types():
     declared, _ = running(declare(new_app(), withdrawn, sessions=True))
 
