@@ -2,14 +2,20 @@
 
 from collections import defaultdict
 from collections.abc import Container, Iterable, Iterator, Sequence
+from typing import Any
 
 from ....idempotency import Reason
 from ....idempotency.ordering.backlog import Address
+from ....idempotency.ordering.early_versions import StrictVersion, counter_of, waits_for
 from ....idempotency.ordering.missing import Entry, Name, is_same, names_of
 from ....idempotency.ordering.session_documents import address_of, lists_for
 from ...failed_messages.model import FailedMessage
 
 _INVALID = (Reason.MALFORMED, Reason.NO_STABLE_KEY, Reason.TOO_LARGE)
+
+
+class MissingVersion(dict[str, Any]):
+    """An entry for a dead letter that another entry waits for. No list has it in that place, so none can give it up."""
 
 
 class AwaitedLetters:
@@ -21,6 +27,7 @@ class AwaitedLetters:
         """By message id, the dead letters of sessions for which this command cannot compute a partition."""
         self._nameless: dict[str, dict[str, FailedMessage]] = defaultdict(dict)
         """By session id, the dead letters without a message id, for which this command cannot compute a key."""
+        self._by_counter: dict[tuple[Address, str | None], dict[str, FailedMessage]] = defaultdict(dict)
         for letter in letters:
             self.add(letter)
 
@@ -33,11 +40,32 @@ class AwaitedLetters:
         for address, entry in _possible_entries(letter):
             for name in names_of(entry):
                 self._by_name[address, name][letter.name] = letter, entry
+        for counter in _counters(letter):
+            self._by_counter[counter][letter.name] = letter
 
     def remove(self, letter: FailedMessage) -> None:
         for address, entry in _possible_entries(letter):
             for name in names_of(entry):
                 self._by_name[address, name].pop(letter.name, None)
+        for counter in _counters(letter):
+            self._by_counter[counter].pop(letter.name, None)
+
+    def with_missing_versions(self, address: Address, entries: Sequence[Entry]) -> list[Entry]:
+        """Return the entries, each preceded by those strict versions that it waits for and that are dead letters."""
+        return [each for entry in entries for each in (*self._missing_versions(address, entry), entry)]
+
+    def _missing_versions(self, address: Address, waiting: Entry) -> list[MissingVersion]:
+        found = defaultdict[StrictVersion, dict[FailedMessage, Entry]](dict)
+        for letter in self._by_counter.get((address, counter_of(waiting)), {}).values():
+            for partition, version, entry in letter.strict_versions:
+                if partition == address.partition and waits_for(waiting, version):
+                    found[version][letter] = entry
+
+        missing = []
+        for version in sorted(found):
+            letter = one_to_send(sorted(found[version], key=lambda letter: letter.since))
+            missing.append(MissingVersion(found[version][letter], reason=letter.reason))
+        return missing
 
     def copies(self, address: Address, awaited: Entry) -> list[FailedMessage]:
         """Return all dead letters of one awaited message, oldest first."""
@@ -84,6 +112,13 @@ def _possible_entries(letter: FailedMessage) -> Iterator[tuple[Address, Entry]]:
     for partition, entry in letter.session_entries:
         for address in lists_for(address_of(consumer_of(letter), partition, letter.session_id)):
             yield address, entry
+
+
+def _counters(letter: FailedMessage) -> Iterator[tuple[Address, str]]:
+    """Yield each list that could be waiting for one of a dead letter's strict versions, with that version's counter."""
+    for partition, version, _ in letter.strict_versions:
+        for address in lists_for(address_of(consumer_of(letter), partition, letter.session_id)):
+            yield address, version.counter
 
 
 def one_to_send(copies: Sequence[FailedMessage]) -> FailedMessage:

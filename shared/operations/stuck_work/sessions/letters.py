@@ -26,11 +26,13 @@ from ...failed_messages.redelivery import Copy, Redelivery
 from ...failed_messages.resubmission import Discard, Resubmission, Result, warnings_for
 from ...failed_messages.session_order import SessionOrder
 from ...text import first_names
-from .awaited_letters import AwaitedLetters, lists_of, one_to_send
+from .awaited_letters import AwaitedLetters, MissingVersion, lists_of, one_to_send
 from .blocked import read_documents
 from .model import BlockedSession
 
 _NAMES_SHOWN = 10
+_MAX_PER_ROUND = 100
+"""The most copies that are sent together. One entry can wait for any number of missing versions."""
 _IGNORED = f"Its type is ignored, so the copy only releases its session. {KEPT}"
 
 
@@ -80,6 +82,9 @@ class SessionLetters:
     def copies(self, session: BlockedSession, entry: Entry) -> list[FailedMessage]:
         return self._index.copies(session.address, entry)
 
+    def with_missing_versions(self, session: BlockedSession, entries: Sequence[Entry]) -> list[Entry]:
+        return self._index.with_missing_versions(session.address, entries)
+
     async def send(self, session: BlockedSession, entries: Sequence[Entry]) -> Obstacle | None:
         """Send a copy for each of `entries` that has none under way, up to the first obstacle."""
         due, obstacle = self._due(session, entries)
@@ -90,6 +95,8 @@ class SessionLetters:
         for index, letter in due:
             if letter.name not in opened:
                 self._index.remove(letter)
+                if isinstance(entries[index], MissingVersion):
+                    continue  # Its discard is no obstacle, because the producer may have sent that version again.
                 obstacle = Obstacle(index, entries[index], None)
                 break
             copy = self._resubmission.copy(self._declared, opened[letter.name])
@@ -152,6 +159,8 @@ class SessionLetters:
             if any(self._send_numbers.get(copy.name, 0) > oldest_under_way for copy in copies):
                 break  # This copy is back before an earlier one, so that one has failed, and must be found first.
             due.setdefault(letter.name, (index, letter))
+            if len(due) == _MAX_PER_ROUND:
+                break
         return list(due.values()), None
 
     async def _predict(self, messages: Sequence[OpenMessage]) -> dict[str, Prediction]:

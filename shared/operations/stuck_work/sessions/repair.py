@@ -28,7 +28,7 @@ from ...failed_messages.remedies import next_step
 from ...pending import MAX_NAMES
 from ...steps import Step
 from . import blocked, steps
-from .awaited_letters import lists_of, one_to_send
+from .awaited_letters import MissingVersion, lists_of, one_to_send
 from .letters import Obstacle, SessionLetters
 from .model import BlockedSession
 from .names import meanings_of, name_of, names_for
@@ -118,10 +118,18 @@ class Repair:
                 finally:
                     is_finished = bool(self.audit) and all(session.address in opened for session in own)
                     self._describe_copies(declared, letters, is_finished=is_finished)
-                await letters.clear_up(set(opened), self.gaps)
+                await letters.clear_up({*opened, *self._whole_partitions(names, own)}, self.gaps)
+
+    def _whole_partitions(self, names: Sequence[str], repaired: Sequence[BlockedSession]) -> set[Address]:
+        """Return the named partitions whose lists are empty. An interrupted repair may have opened more sessions."""
+        if self.without is not None:
+            return set()
+        partitions = {session.address.of_partition for session in repaired} - {session.address for session in repaired}
+        return {partition for partition in partitions if not names_for(partition).isdisjoint(names)}
 
     def _describe_copies(self, declared: Declared, letters: SessionLetters, *, is_finished: bool) -> None:
-        """A repair that has finished shows that the app reads the queue to which the copies went."""
+        """Add the notes and warnings about the copies that were sent."""
+        # A repair that has finished shows that the app reads the queue to which the copies went.
         if not is_finished and any(letter.successor for letter in letters.sent.values()):
             self.gaps.warn(caveat_for(self.services, declared.consumer.name))
         if letters.sent:
@@ -180,6 +188,10 @@ class Repair:
 def _has_strict_versions(declared: Declared) -> bool:
     versions = getattr(declared.consumer, "versions", None)
     return bool(versions and versions.strict)
+
+
+def _count_listed(entries: Sequence[Entry]) -> int:
+    return sum(not isinstance(entry, MissingVersion) for entry in entries)
 
 
 class _Stall:
@@ -252,8 +264,10 @@ class _SessionRepair:
             if entries and (stopped := await self._if_copy_would_be_blocked(entries[0], waiting)):
                 return stopped
 
-            obstacle = await self._letters.send(session, entries)
-            is_first_missing = obstacle is not None and obstacle.index == 0
+            # No list shows when a missing version has been applied, so one that was sent does not count as first.
+            to_send = self._letters.with_missing_versions(session, entries)
+            obstacle = await self._letters.send(session, to_send)
+            is_first_missing = obstacle is not None and not _count_listed(to_send[: obstacle.index])
 
             # A message without a dead letter may still be queued, unless the app has since processed an earlier one.
             has_advanced = entries[:1] != self._entries[:1]
@@ -262,8 +276,9 @@ class _SessionRepair:
             if obstacle and is_first_missing and (obstacle.letter or is_gone):
                 return await self._stopped_by(obstacle, waiting)
             if is_stalled:
+                has_versions = _has_strict_versions(self._services.consumers[session.owner])
                 problem = f"That number has not fallen for {_MAX_STALL:g} seconds."
-                return self._result(waiting, problem, steps.stalled(session.full_name))
+                return self._result(waiting, problem, steps.stalled(session.full_name, has_versions=has_versions))
 
             await consumer.clock.sleep(_LAST_POLL if waiting < _AHEAD else _POLL)
 
@@ -283,7 +298,10 @@ class _SessionRepair:
         return None
 
     def _is_blocked_in_its_turn(self, first: Entry, copies: Sequence[FailedMessage]) -> bool:
-        """More copies would not help. They keep the session busy, so the instance that blocks them never lets it go."""
+        """Whether the app has blocked `_MAX_BLOCKED_COPIES` copies of the first awaited message.
+
+        More would not help. They keep the session busy, so the instance that blocks them never lets it go.
+        """
         sent = sum(letter.name in self._letters.sent for letter in copies)
         if first != self._first:
             self._first = first
@@ -296,11 +314,11 @@ class _SessionRepair:
 
     async def preview(self) -> Repaired:
         """Go through the whole list as if the app processed every copy."""
-        entries = self._entries
+        entries = self._letters.with_missing_versions(self._session, self._entries)
         for start in range(0, len(entries), _AHEAD):
             obstacle = await self._letters.send(self._session, entries[start : start + _AHEAD])
             if obstacle:
-                return await self._stopped_by(obstacle, len(entries) - start - obstacle.index)
+                return await self._stopped_by(obstacle, _count_listed(entries[start + obstacle.index :]))
         return self._result()
 
     async def _stopped_by(self, obstacle: Obstacle, waiting: int) -> Repaired:
@@ -312,7 +330,7 @@ class _SessionRepair:
         problem = f"{letter.name} was rejected as {letter.reason}. {letter.description}".rstrip()
         if obstacle.refusal:
             problem = f"{letter.name} cannot be resubmitted as it is. {obstacle.refusal}"
-        if obstacle.is_unreadable:
+        if obstacle.is_unreadable and not isinstance(first, MissingVersion):
             step = steps.unreadable(name, first, letter)
         else:
             step = await self._step_for(letter, obstacle)
@@ -321,6 +339,8 @@ class _SessionRepair:
     async def _step_for(self, letter: FailedMessage, obstacle: Obstacle) -> Step:
         name, first = self._session.full_name, obstacle.entry
         own_step = await next_step(self._services, self._letters.source, replace(letter, gap=None))
+        if isinstance(first, MissingVersion):
+            return steps.for_missing_version(name, letter, own_step, needs_edit=bool(obstacle.refusal))
         step = steps.with_letter(name, first, letter, own_step)
 
         # Another repair would stop here again. The advice on a missing id or an unknown type says what to change.

@@ -6,6 +6,7 @@ from dataclasses import replace
 
 from ....idempotency import Delivery, Reason
 from ....idempotency.ordering.backlog import Address
+from ....idempotency.ordering.early_versions import EARLY_VERSION, waits_for
 from ....idempotency.ordering.missing import Entry, exact_label_of, label_of, naming, traits_of
 from ...failed_messages.model import FailedMessage
 from ...steps import IRREVERSIBLE, ONLY_CLEARS, WHY, Step, explaining, saving_body, unless_only_here
@@ -18,6 +19,11 @@ _UNLESS_CORRECTED = (
     "First look for a correction from the producer, as described below. If there is one, this step would apply both "
     "it and the original."
 )
+_AFTER_MISSING_VERSION = (
+    "It waited for an earlier version. The repair sends that one first if it is a dead letter. If it has never "
+    "arrived, have the producer send it before you repair."
+)
+_CORRECTING = "Change the code to accept it, and repair again. Or correct its body."
 _EDITS = frozenset({"--body", "--new-id", "--subject", "--partition-key", "--property"})
 _JUST_RESUBMITTED = "If it was just resubmitted, check that the app is running, and wait."
 
@@ -26,16 +32,25 @@ def repairing(session: str, advice: str) -> Step:
     return Step(advice, ("sessions", "repair", session, *WHY), takes_many=True)
 
 
-def behind(session: str, first: Entry) -> Step:
-    """Return the step for a dead letter that the session waits for, but not first."""
+def behind(session: str, first: Entry, letter: FailedMessage) -> Step:
+    """Return the step for a dead letter that the session waits for, but that is not the first in its list."""
+    if any(waits_for(first, version) for _, version, _ in letter.strict_versions):
+        return repairing(
+            session, f"{label_of(first)} waits for this version. Repair the session, which sends it first."
+        )
     return repairing(session, f"Its session waits for {label_of(first)} first. Repair the session.")
 
 
-def stalled(session: str) -> Step:
+def stalled(session: str, *, has_versions: bool) -> Step:
     advice = (
         "Check that the app is running, and that it is not retrying the first message. If the producer keeps sending, "
         "pause it."
     )
+    if has_versions:
+        advice += (
+            " A version whose predecessor is missing is retried for up to an hour by default. Repair again only after "
+            "that, because each further copy can wait as long."
+        )
     return repairing(session, advice)
 
 
@@ -89,9 +104,19 @@ def keeping_place(unnamed: Delivery) -> str:
 
 def correcting(session: str, first: Entry, letter: FailedMessage) -> Step:
     """Return the step for a dead letter that would now fail for another cause than the one that it records."""
+    return _replacing_body(_CORRECTING, letter, giving_up(session, first))
+
+
+def for_missing_version(session: str, letter: FailedMessage, step: Step, *, needs_edit: bool) -> Step:
+    """Return the step for a dead letter that an entry waits for, and that stops the repair. `step` is its own."""
+    if not only_resubmits(step, letter):
+        return step
+    return _replacing_body(_CORRECTING, letter) if needs_edit else repairing(session, step.advice)
+
+
+def _replacing_body(advice: str, letter: FailedMessage, otherwise: Step | None = None) -> Step:
     arguments = _resubmitting(letter, "--body", "FILE")
-    advice = "Change the code to accept it, and repair again. Or correct its body."
-    return Step(advice, arguments, giving_up(session, first), preparation=saving_body("dead-letters", letter.name))
+    return Step(advice, arguments, otherwise, preparation=saving_body("dead-letters", letter.name))
 
 
 def unreadable(session: str, first: Entry, letter: FailedMessage) -> Step:
@@ -117,8 +142,7 @@ def in_unread_entity(session: str, letter: FailedMessage, if_not_found: Step) ->
 def removing_event(batch: FailedMessage) -> Step:
     """Return the step for the dead letter of a batch, after one of its events was given up."""
     advice = "Once the event is given up, remove it from its batch, and resubmit the other events."
-    arguments = _resubmitting(batch, "--body", "FILE")
-    return Step(advice, arguments, preparation=saving_body("dead-letters", batch.name))
+    return _replacing_body(advice, batch)
 
 
 def without_letter(session: str, address: Address, first: Entry) -> Step:
@@ -139,18 +163,32 @@ def with_letter(session: str, first: Entry, letter: FailedMessage, step: Step) -
     arguments = [word for choice in step.choices for word in choice.arguments]
     if _EDITS.intersection(arguments) and "--without" not in arguments:  # There may be no right edit.
         step = step.or_else(giving_up(session, first))
-    if step.arguments != _resubmitting(letter):
+    if not only_resubmits(step, letter):
         return step
     if letter.reason == Reason.BLOCKED:
         return repairing(session, _ONLY_BLOCKED)
+    if EARLY_VERSION in first and letter.reason == Reason.FAILED:  # An older instance leaves the field in place.
+        if_wrong = Step(f"If its own version is wrong, give it up. {IRREVERSIBLE}", giving_up(session, first).arguments)
+        return replace(repairing(session, _AFTER_MISSING_VERSION), otherwise=if_wrong)
 
     advice = step.advice.replace(ONLY_CLEARS, _PASSES_OVER)
     otherwise = step.otherwise
     if letter.reason == Reason.REFUSED and letter.was_resubmitted:
         advice = f"The handler refused it after it was resubmitted. {advice}"
     if letter.reason == Reason.REFUSED:  # The refusal may be correct.
-        otherwise = otherwise or giving_up(session, first)
+        otherwise = otherwise or _without_its_change(session, first, letter)
     return replace(repairing(session, advice), otherwise=otherwise, present=step.present)
+
+
+def _without_its_change(session: str, first: Entry, letter: FailedMessage) -> Step:
+    """Return the step for a message that the handler is right to refuse."""
+    if not letter.strict_versions:
+        return giving_up(session, first)
+    advice = (
+        "If the refusal is right, later versions still wait for this one. Resubmit it with a body that keeps the "
+        "version, and that the handler accepts."
+    )
+    return _replacing_body(advice, letter, giving_up(session, first))
 
 
 def _without_discard(session: str, first: Entry, step: Step) -> Step:
@@ -159,6 +197,11 @@ def _without_discard(session: str, first: Entry, step: Step) -> Step:
         advice = f"{step.advice} Giving it up discards it, and lets its session continue. {IRREVERSIBLE}"
         return replace(step, advice=advice, arguments=giving_up(session, first).arguments)
     return replace(step, otherwise=step.otherwise and _without_discard(session, first, step.otherwise))
+
+
+def only_resubmits(step: Step, letter: FailedMessage) -> bool:
+    """Whether a dead letter's own step is one that a repair takes too."""
+    return step.arguments == _resubmitting(letter)
 
 
 def _resubmitting(letter: FailedMessage, *options: str) -> tuple[str, ...]:
