@@ -1,14 +1,39 @@
-"""How 0.5.0 reads and writes a session document. It knows neither the fence nor the slots."""
+"""Models how earlier releases read and write a session document.
+
+0.5.0 knows neither the fence nor the slots. 0.11.0 is today's code, but neither writes nor honours `earlyVersion`.
+"""
 
 import hashlib
+from contextvars import ContextVar
 
 from shared.idempotency import Blocked, Create, Duplicate, Rejected, Replace, Stale, TransientFailure
+from shared.idempotency.ordering import session_gaps, sessions
 from shared.idempotency.ordering.backlog import line_id
+from shared.idempotency.ordering.early_versions import EARLY_VERSION
 from shared.idempotency.storage.store import read_latest
 
 from .broker import CONSUMER
 
 _ID = line_id(CONSUMER)
+IS_0_11 = ContextVar("is 0.11.0", default=False)
+
+
+def patches_for_0_11():
+    """Return the owner, name and replacement of each function that 0.11.0 lacks, or has in another form."""
+
+    def is_outdated(known, entry, current=session_gaps._is_outdated):
+        return current({name: known[name] for name in known.keys() - {EARLY_VERSION}}, entry)
+
+    def on_old_instance(owner, name, old):
+        current = getattr(owner, name)
+        return owner, name, lambda *arguments: (old if IS_0_11.get() else current)(*arguments)
+
+    return [
+        on_old_instance(sessions, "waits_for", lambda *_: False),
+        on_old_instance(session_gaps, "waits_for", lambda *_: False),
+        on_old_instance(session_gaps, "_early_version", lambda _: {}),
+        on_old_instance(session_gaps, "_is_outdated", is_outdated),
+    ]
 
 
 async def keep_in_line(work):

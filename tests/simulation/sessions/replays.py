@@ -4,7 +4,7 @@ import asyncio
 from dataclasses import replace
 from itertools import takewhile
 
-from shared.idempotency import Rejected
+from shared.idempotency import Rejected, TransientFailure
 from shared.transports.cloud_events import deliveries_in
 
 from .database import Connection
@@ -25,7 +25,13 @@ async def replay(world, after):
     entries = [entry for message in messages for entry in deliveries_in(replace(message, session_id=None), None)]
 
     MAY_BLOCK_PARTITION.set(True)
-    outcomes = await world.app.consumer(Connection(world).store()).consume_all(entries, patience=600)
+    try:
+        outcomes = await world.app.consumer(Connection(world).store()).consume_all(entries, patience=600)
+    except TransientFailure as failure:
+        if not failure.missing_versions:
+            raise
+        world.reached.add(WITHOUT_DEAD_LETTER)  # A second early version has used up the replay's time.
+        return
     world.note("replayed", session, [getattr(outcome, "reason", type(outcome).__name__) for outcome in outcomes])
     world.reached.add("replayed")
 
@@ -35,5 +41,8 @@ async def replay(world, after):
 
 
 def _can_be_recognised(step):
-    """A message without an id of its own is not recognised as a copy, so the archive ends before it."""
-    return step.fault not in ("no id", "reused id")
+    """A message without an id of its own is not recognised as a copy, so the archive ends before it.
+
+    It also ends before a version that has not been sent yet.
+    """
+    return step.fault not in ("no id", "reused id") and step.first_delivery is not None

@@ -9,7 +9,7 @@ from shared.operations.failed_messages.prediction import Prediction
 from .__main__ import SEARCH
 from .outages import FUNCTIONS
 from .planted import PLANTED
-from .scenario import draw_with_equal_ids, draw_without_outages
+from .scenario import draw_with_equal_ids, draw_without_outages, draw_without_versions
 
 REACHED = {
     "slots",
@@ -49,7 +49,7 @@ SEEDS = {
     "first": (EQUAL_IDS, [2, 3], {"slots", "opened"}),
     "all": (WITHOUT_OUTAGES, [*range(4, 30), 40, 58, 161, 441, 629, 1050, 1158, 4169, 7120066], REACHED),
     "outages": (EQUAL_IDS, [7, 9, 11, 25, 29, 243], {"Failed", *(f"{name} failed" for name in FUNCTIONS)}),
-    "shared partitions": (SEARCH, SHARED_SEEDS, REACHED_IF_SHARED),
+    "shared partitions": (replace(SEARCH, draw=draw_without_versions), SHARED_SEEDS, REACHED_IF_SHARED),
 }
 
 
