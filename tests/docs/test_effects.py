@@ -10,10 +10,12 @@ from aiohttp import web
 from aiohttp.test_utils import TestServer
 
 from shared.app import IdempotentApp
-from shared.idempotency import Done, NotPerformed, downstream_headers
+from shared.idempotency import Done, NotPerformed, Refused, downstream_headers
 from shared.testing import Harness, verify
 
 from .pages import load
+
+AFTER_THE_PROVIDERS_KEYS = timedelta(days=13)
 
 
 class Provider:
@@ -83,6 +85,98 @@ async def test_a_debt_is_charged_once_although_two_collections_race(harness, pro
     await harness.advance(timedelta(minutes=5))
     assert provider.transfers == [("a", -70)]
     assert harness.rejected() == []
+
+
+async def collect(harness, card):
+    await harness.send("due-debts", {"customer_id": "c", "card": card})
+    await harness.advance(timedelta(minutes=5))
+
+
+async def test_a_debt_whose_card_is_declined_is_collected_from_the_next_card(harness, provider):
+    await harness.seed("customers", "c", {"id": "debt", "cents": 70})
+    await collect(harness, "empty")
+    await collect(harness, "a")
+
+    assert provider.transfers == [("a", -70)]
+    assert (await harness.get("customers", "c", "debt"))["cents"] == 0
+    assert harness.rejected() == []
+
+
+async def test_a_late_decline_adds_to_a_newer_debt(harness):
+    await harness.seed("customers", "c", {"id": "debt", "cents": 5})
+    await harness.send("debt-charges", {"customer_id": "c", "card": "empty", "cents": 70})
+    assert (await harness.get("customers", "c", "debt"))["cents"] == 75
+
+
+@pytest.mark.parametrize("cents", [0, -70])
+async def test_a_late_collection_moves_no_money_if_the_debt_is_paid_or_overpaid(harness, provider, cents):
+    await harness.seed("customers", "c", {"id": "debt", "cents": cents})
+    await collect(harness, "a")
+
+    assert provider.transfers == []
+    assert (await harness.get("customers", "c", "debt"))["cents"] == cents
+
+
+async def test_a_declined_share_of_a_bill_becomes_a_debt_that_a_late_copy_does_not_raise(harness, provider):
+    bill = {"customer_id": "c", "cards": {"x": 1, "empty": 20, "z": 300}}
+    for _ in range(2):
+        await harness.send("split-bills", bill, message_id="m")
+        await harness.advance(AFTER_THE_PROVIDERS_KEYS)
+
+    assert provider.transfers == [("x", -1), ("z", -300)]
+    assert (await harness.get("customers", "c", "debt"))["cents"] == 20
+    assert harness.rejected() == []
+
+
+async def test_payments_and_debt_add_up_when_a_declined_bill_races_with_a_collection():
+    def charge(call):
+        if call.request["account"] == "empty":
+            raise Refused("The payment was declined.")
+        return {"id": "t"}
+
+    def invariant(run):
+        paid = -sum(call.request["cents"] for call in run.calls("charge"))
+        assert (paid, run.get("customers", "c", "debt")["cents"]) == (1, 320)
+
+    messages = [
+        ("split-bills", {"customer_id": "c", "cards": {"x": 1, "empty": 20}}),
+        ("due-debts", {"customer_id": "c", "card": "empty"}),
+    ]
+    documents = [("customers", "c", {"id": "debt", "cents": 300})]
+    app = load("effects.md").app
+    await verify(app, messages, documents=documents, effects={"charge": charge}, invariant=invariant, schedules=0)
+
+
+async def test_a_late_purchase_of_a_sold_membership_is_not_charged(harness, provider):
+    await buy(harness, "b")
+    await harness.advance(AFTER_THE_PROVIDERS_KEYS)
+
+    assert (await buy(harness, "a")).result == "already a member"
+    assert provider.transfers == [("b", -5)]
+
+
+async def test_a_declined_repayment_is_left_to_an_operator():
+    harness = Harness(load("effects.md").app, effects={"repay": Refused("The card is closed.")})
+    await asyncio.gather(buy(harness, "a"), buy(harness, "b"))
+    assert [rejected.reason for rejected in harness.rejected()] == ["Unaccounted"]
+
+
+async def test_a_late_copy_of_a_checkout_is_not_charged():
+    harness = Harness(load("effects.md").app, effects={"charge": {"id": "ch-1"}})
+    for _ in range(2):
+        await harness.send("checkouts", {"customer_id": "c", "cents": 5}, message_id="m")
+        await harness.advance(AFTER_THE_PROVIDERS_KEYS)
+
+    assert len(harness.calls("charge")) == 1
+    assert harness.rejected() == []
+
+
+async def test_a_declined_checkout_is_rejected_without_a_receipt():
+    harness = Harness(load("effects.md").app, effects={"charge": Refused("The payment was declined.")})
+    await harness.send("checkouts", {"customer_id": "c", "cents": 5})
+
+    assert [rejected.reason for rejected in harness.rejected()] == ["Refused"]
+    assert await harness.documents("customers") == []
 
 
 @pytest.mark.parametrize("is_async", [True, False])
