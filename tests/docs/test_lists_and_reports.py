@@ -67,13 +67,15 @@ class Shop:
     async def query(self, text):
         return await self.call(self.page.query_sales, text, {}, enable_cross_partition_query=True)
 
-    async def report(self, due):
+    async def report(self, due, earlier=()):
         """A harness runs a handler while its caller's event loop waits, so this gives it a thread of its own."""
-        harness = await asyncio.to_thread(asyncio.run, self._run_nightly(due))
+        harness = await asyncio.to_thread(asyncio.run, self._run_nightly(due, earlier))
         return await harness.documents("revenue")
 
-    async def _run_nightly(self, due):
+    async def _run_nightly(self, due, earlier):
         harness = Harness(self.page.app, now=due)
+        for report in earlier:
+            await harness.seed("revenue", "nightly", report)
         await harness.run_timer("nightly")
         await harness.close()
         return harness
@@ -125,7 +127,7 @@ async def test_the_client_signs_in_with_the_settings_that_the_templates_deploy(t
         await shop.sell(cents=350)
         await shop.copy_sales()
         assert await shop.listed("cents") == [350]
-        assert [each["cents"] for each in await shop.report(MIDNIGHT + DAY)] == [350]
+        assert [each["cents"] for each in await shop.report(MIDNIGHT + DAY)] == [0, 350]
 
     assert {request["client_id"] for request in token_requests} == {"the-identity"}
     assert authorizations == {"type=aad&ver=1.0&sig=token"}
@@ -183,7 +185,11 @@ async def test_a_query_that_hangs_gets_503(shop):
     assert response.status_code == 503
 
 
-async def test_the_report_adds_up_one_day_of_all_customers(shop):
+def cents_by_id(reports):
+    return {report["id"]: report["cents"] for report in reports}
+
+
+async def test_the_report_adds_up_each_day_of_all_customers(shop):
     moment = timedelta(microseconds=1)
     await shop.sell("c1", cents=1, at=MIDNIGHT - moment)
     await shop.sell("c1", cents=20, at=MIDNIGHT)
@@ -192,13 +198,26 @@ async def test_the_report_adds_up_one_day_of_all_customers(shop):
     await shop.copy_sales()
     await shop.store({"id": "refund", "type": "refund", "cents": 50_000, "soldAt": "2026-03-01T12"})
 
-    [report] = await shop.report(MIDNIGHT + DAY)
+    reports = await shop.report(MIDNIGHT + DAY)
 
-    assert (report["id"], report["cents"]) == ("revenue-2026-03-01", 320)
+    assert cents_by_id(reports) == {"revenue-2026-02-28": 1, "revenue-2026-03-01": 320}
+
+
+@pytest.mark.parametrize(("nights_missed", "cents"), [(1, 2750), (2, 350)])
+async def test_a_late_sale_counts_if_it_has_missed_only_one_night(shop, nights_missed, cents):
+    reports = []
+    await shop.sell(cents=350)
+    for night in range(3):
+        if night == nights_missed:
+            await shop.sell(cents=2400, at=MIDNIGHT + DAY - timedelta(seconds=1))
+        await shop.copy_sales()
+        reports = await shop.report(MIDNIGHT + (night + 1) * DAY, earlier=reports)
+
+    assert cents_by_id(reports)["revenue-2026-03-01"] == cents
 
 
 async def test_a_day_without_sales_has_no_revenue(shop):
-    assert [each["cents"] for each in await shop.report(MIDNIGHT)] == [0]
+    assert [each["cents"] for each in await shop.report(MIDNIGHT)] == [0, 0]
 
 
 async def test_decimals_sort_as_text_and_have_no_sum(shop):
