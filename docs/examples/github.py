@@ -3,7 +3,8 @@
 GitHub puts the event's type and id in headers, and signs only the body. In the webhook's settings, choose the content
 type `application/json` and a secret, and put that secret in the app setting `GitHubSecret`.
 
-GitHub does not retry by itself, so redeliver the failed events after an outage.
+GitHub does not retry by itself, so redeliver the failed events after an outage. The signature includes no time, so a
+request that is sent again after its marker has expired is counted again.
 """
 
 from typing import Any

@@ -2,9 +2,11 @@
 
 import asyncio
 import re
+from datetime import timedelta
 
 import pytest
 
+from shared.app import IdempotentApp
 from shared.testing import Harness
 from shared.transports.http_answers import Problem
 from shared.transports.http_requests import CREDENTIAL_PARAMETERS
@@ -44,14 +46,63 @@ async def test_invalid_amount_returns_400(harness, amount):
 async def test_a_declared_caller_survives_key_rotation(harness):
     async def order(client, code):
         headers = {"X-Client-Id": client, "Accept-Language": "de"}
-        path = f"{EXPORTS}?month=1&month=2&code={code}"
+        path = f"wallets/{client}/exports?month=1&month=2&code={code}"
         return (await harness.request("POST", path, idempotency_key="k", headers=headers)).status_code
 
-    statuses = await asyncio.gather(order("a", "old"), order("a", "new"), order("b", "new"), order("", "new"))
-    assert statuses == [202, 202, 202, 401]
+    statuses = await asyncio.gather(order("a", "old"), order("a", "new"), order("b", "new"))
+    assert statuses == [202, 202, 202]
     assert [(each["months"], each["language"]) for each in await harness.documents("wallets")] == [
         (["1", "2"], "de")
     ] * 2
+
+
+async def test_each_declared_caller_of_a_shared_wallet_has_its_own_keys():
+    app = IdempotentApp(database="shop", strict=True)
+    wallets = app.container("wallets", partition_key="/walletId")
+    route = "wallets/{wallet}/top-ups"
+    on_top_up = app.on_http(
+        route, container=wallets, partition="wallet", caller=lambda request: request.headers["X-Id"]
+    )
+    on_top_up(load("http.md").top_up_wallet)
+    harness = Harness(app)
+
+    for client in "aab":
+        await harness.request("POST", TOP_UPS, {"amount": 1}, idempotency_key="k", headers={"X-Id": client})
+
+    assert (await harness.get("wallets", "a", "balance"))["amount"] == "2"
+
+
+@pytest.mark.parametrize("headers", [{"X-Client-Id": "b"}, {"X-Client-Id": ""}, {}])
+@pytest.mark.parametrize("key", ["the-owners", "new"])
+async def test_only_its_owner_can_export_a_wallet(harness, headers, key):
+    owners = await harness.request("POST", EXPORTS, idempotency_key="the-owners", headers={"X-Client-Id": "a"})
+    others = await harness.request("POST", EXPORTS, idempotency_key=key, headers=headers)
+
+    assert (owners.status_code, others.status_code) == (202, 401)
+    assert len(await harness.documents("wallets")) == 1
+
+
+async def test_a_route_without_a_check_lets_any_caller_use_any_wallet(harness):
+    response = await harness.request("POST", TOP_UPS, {"amount": 1}, headers={"X-MS-CLIENT-PRINCIPAL-ID": "b"})
+    assert response.status_code == 200
+
+
+async def test_a_late_retry_of_a_top_up_gets_its_first_response(harness):
+    await harness.request("POST", TOP_UPS, {"amount": 1}, idempotency_key="older")
+    await harness.request("POST", TOP_UPS, {"amount": 20}, idempotency_key="newer")
+    await harness.advance(timedelta(days=13))
+    retry = await harness.request("POST", TOP_UPS, {"amount": 1}, idempotency_key="older")
+
+    assert retry.json() == {"balance": "1"}
+    assert (await harness.get("wallets", "a", "balance"))["amount"] == "21"
+
+
+async def test_a_late_put_does_not_overwrite_a_newer_review(harness):
+    created = await harness.request("PUT", "reviews/r", {"stars": 5})
+    condition = {"If-Match": created.headers["ETag"]}
+    await harness.request("PUT", "reviews/r", {"stars": 3}, headers=condition)
+
+    assert (await harness.request("PUT", "reviews/r", {"stars": 4}, headers=condition)).status_code == 412
 
 
 async def test_a_key_that_is_reused_in_another_language_returns_422(harness):

@@ -16,9 +16,10 @@ from .pages import app_of, files_of, importable, load
 SECRETS = dict.fromkeys(["StripeSecret", "BankSecret", "GitHubSecret", "SlackSecret", "GraphClientState"], "secret")
 
 
-def event_grid(harness, n, copy, amount=5, other=None):
+def event_grid(harness, n, copy, amount=5, other=None, url=None):
     created, time = "Microsoft.Storage.BlobCreated", "2026-01-31T12:00:00Z"
-    event = {"id": f"e{n}", "subject": "/blobs/a", "data": {"url": f"photo-{n}", "contentLength": amount}}
+    data = {"url": url or f"photo-{n}", "contentLength": amount, "sequencer": f"{n:032X}"}
+    event = {"id": f"e{n}", "subject": "/blobs/a", "data": data}
     own_schema = {"topic": "/storage", "eventType": created, "eventTime": time}
     cloud_event = {"source": "/storage", "type": created, "specversion": "1.0", "time": time}
     return harness.request("POST", "webhooks/photos", [event | (cloud_event if copy else own_schema) | (other or {})])
@@ -79,7 +80,7 @@ def harness_for(send, settings=SECRETS):
 
 async def total(harness, send):
     _, container, field = RECEIVERS[send]
-    return sum(int(each[field]) for each in await harness.documents(container))
+    return sum(int(each.get(field, 0)) for each in await harness.documents(container))
 
 
 @pytest.mark.parametrize("send", [event_grid, stripe, bank, github, slack])
@@ -132,6 +133,43 @@ async def test_a_stripe_event_that_is_resent_on_day_30_is_a_duplicate():
     await harness.advance(timedelta(days=30))
     await stripe(harness, 0, 0)
     assert await total(harness, stripe) == 5
+
+
+@pytest.mark.parametrize("send", [stripe, bank, github, slack])
+async def test_a_late_event_and_a_late_copy_count_once(send):
+    harness = harness_for(send)
+    await send(harness, 1, 0)
+    await harness.advance(timedelta(days=13))
+    await send(harness, 0, 0)
+    await send(harness, 1, 1)
+
+    assert await total(harness, send) == (2 if send is slack else 10)
+    assert harness.rejected() == []
+
+
+async def test_a_late_notification_and_a_late_copy_count_once():
+    harness = harness_for(graph)
+    await graph(harness, "b")
+    await harness.advance(timedelta(days=13))
+    await graph(harness, "ab")
+    assert await total(harness, graph) == 2
+
+
+async def test_a_late_event_does_not_overwrite_a_newer_photo():
+    harness = harness_for(event_grid)
+    for n in (9, 16, 10):
+        await event_grid(harness, n, 0, amount=n, url="a.jpg")
+    assert await total(harness, event_grid) == 16
+
+
+async def test_a_transfer_is_not_credited_again_after_its_marker_has_expired():
+    harness = harness_for(bank)
+    await bank(harness, 0, 0)
+    await harness.advance(timedelta(days=365))
+    await bank(harness, 0, 0)
+
+    assert await total(harness, bank) == 5
+    assert [rejected.reason for rejected in harness.rejected()] == ["AlreadyExists"]
 
 
 async def test_a_push_of_3_mb_is_processed():
