@@ -14,6 +14,7 @@ import pytest_asyncio
 from azure.core.exceptions import ResourceNotFoundError
 from azure.eventhub import EventData
 from azure.eventhub.aio import EventHubProducerClient
+from azure.storage.blob.aio import ContainerClient
 from azure.storage.queue.aio import QueueClient
 
 from local.host.host import FunctionsHost
@@ -69,6 +70,30 @@ class Example:
             for message in messages:
                 await client.delete_message(message)
         return [json.loads(b64decode(message.content))["id"] for message in messages]
+
+    async def take_outputs(self, until):
+        """Empty the queue `saved-readings` until it has had this id, and return all its ids."""
+        sent = []
+
+        async def has_sent_the_last_output():
+            sent.extend(await self.take("saved-readings"))
+            return until in sent
+
+        await eventually(has_sent_the_last_output, 120)
+        return sent
+
+    async def take_failed_items(self):
+        """Empty the container of `set_aside`, and return the bodies in it."""
+        async with ContainerClient.from_connection_string(self.storage, "failed-items") as container:
+            if not await container.exists():
+                return []
+
+            bodies = []
+            async for name in container.list_blob_names():
+                download = await container.download_blob(name)
+                bodies.append(await download.readall())
+                await container.delete_blob(name)
+        return bodies
 
 
 @pytest_asyncio.fixture(scope="module", loop_scope="module")
@@ -143,18 +168,22 @@ async def test_the_hub_batch_applies_every_healthy_event_once_and_in_order(readi
     healthy = [first, faulty, last] if is_applied else [first, last]
 
     applied = await readings.process(map(reading, [first, faulty, last, first]), reading(end))
-    sent = []
-
-    async def has_sent_the_last_output():
-        sent.extend(await readings.take("saved-readings"))
-        return end in sent
-
-    await eventually(has_sent_the_last_output, 120)
-    set_aside = await readings.take("failed-items")
+    sent = await readings.take_outputs(until=end)
+    set_aside = await readings.take_failed_items()
 
     assert applied == healthy
     assert set(sent) == {*healthy, end}
-    assert set_aside == ([faulty] if fault == "refused" else [])
+    assert set_aside == ([reading(faulty)] if fault == "refused" else [])
+
+
+async def test_a_large_bad_event_is_set_aside_and_does_not_block_its_partition(readings):
+    large = json.dumps({"id": "large/refused", "padding": "x" * 100_000}).encode()
+
+    applied = await readings.process([large, large, reading("large/last")], reading("large/end"))
+    await readings.take_outputs(until="large/end")
+
+    assert applied == ["large/last"]
+    assert await readings.take_failed_items() == [large]
 
 
 @pytest.mark.parametrize(("fault", "is_applied"), CASES.values(), ids=CASES)
