@@ -4,7 +4,9 @@ from importlib import import_module
 
 import pytest
 
-from .pages import app_of, files_of, importable
+from shared.testing import Harness
+
+from .pages import app_of, files_of, importable, load
 
 REVISIONS = 'not current or current["revision"] < rating["revision"]'
 REPAYMENT_HANDLER = "async def repay_credit("
@@ -56,7 +58,7 @@ async def test_the_documented_invariant_finds_both_mistakes(correct, wrong):
 
 async def test_a_lost_revision_passes_without_the_invariant():
     tests = documented("test_ratings", app_of("testing.md").replace(REVISIONS, "True"))
-    messages = [("credit-ratings", {"customer_id": "c1", "revision": number}) for number in (1, 2)]
+    messages = [("credit-ratings", {"customer_id": "c1", "grade": "A", "revision": number}) for number in (1, 2)]
     result = await tests.verify(
         tests.app, messages, dependencies={tests.rating_mailer: tests.AsyncMock()}, schedules=20
     )
@@ -79,3 +81,27 @@ async def test_the_documented_outage_finds_a_retry_and_a_caught_exception(decora
     tests = documented("test_outage", ON_CONNECTION_ERROR + app)
     with pytest.raises(AssertionError, match=failure):
         await tests.test_a_repayment_is_applied_once_after_an_outage()
+
+
+async def test_a_new_customer_can_set_a_limit_and_buy():
+    harness = Harness(load("testing.md").app)
+    await harness.request("POST", "credit/c1/limit", {"cents": 100})
+    await harness.send("credit-events", {"customer_id": "c1", "cents": 80}, subject="Purchased")
+    assert (await harness.get("credit", "c1", "debt"))["cents"] == 80
+
+
+async def test_a_late_retry_does_not_restore_an_older_limit():
+    harness = Harness(load("testing.md").app)
+    for cents in (100, 50, 100):
+        await harness.request("POST", "credit/c1/limit", {"cents": cents}, idempotency_key=f"limit-{cents}")
+    assert (await harness.get("credit", "c1", "limit"))["cents"] == 50
+
+
+async def test_a_sender_cannot_make_a_rating_expire():
+    harness = Harness(load("testing.md").app)
+    await harness.send("credit-ratings", {"customer_id": "c1", "grade": "A", "revision": 1, "ttl": 60})
+    assert "ttl" not in await harness.get("credit", "c1", "rating")
+
+
+async def test_the_documented_test_of_a_declined_mail_passes():
+    await documented("test_mail", app_of("testing.md")).test_the_rating_is_not_stored_if_the_mail_is_declined()
