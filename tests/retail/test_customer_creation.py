@@ -26,3 +26,14 @@ async def test_concurrent_puts_register_once(name, status):
     )
     assert [each.status_code for each in responses] == [201, status]
     assert len(harness.published("customer-events")) == 1
+
+
+async def test_a_late_registration_does_not_overwrite_a_changed_address():
+    harness = Harness(app)
+    created = await harness.request("PUT", "customers/c", ADA)
+    changed = ADA | {"email": "lovelace@example.org"}
+    await harness.request("PUT", "customers/c", changed, headers={"If-Match": created.headers["ETag"]})
+
+    await harness.send("customers", ADA | {"customerId": "c"}, message_id="c")
+
+    assert (await harness.get("customers", "c", "c"))["email"] == "lovelace@example.org"

@@ -5,8 +5,10 @@ from typing import Any
 
 import pytest
 
+from function_app import app
 from shared.idempotency import Delivery, IdentityMismatch, Malformed
 from shared.retail.prices import PriceChanged, price_now
+from shared.testing import Harness
 
 
 def event(**changes: Any) -> Delivery:
@@ -31,3 +33,10 @@ def test_invalid_price_or_revision_is_malformed(changes: dict[str, Any]) -> None
 def test_sku_that_differs_from_the_partition_key_is_rejected() -> None:
     with pytest.raises(IdentityMismatch):
         PriceChanged.from_delivery(event(sku="b"))
+
+
+async def test_a_late_price_does_not_overwrite_a_newer_one() -> None:
+    harness = Harness(app)
+    for change in (event(revision=8, price="12.00"), event(revision=7, price="10.00")):
+        await harness.send("price-changes", change.body, partition_key="a")
+    assert (await harness.get("prices", "a", "price"))["price"] == "12.00"

@@ -1,9 +1,9 @@
-"""Runs `verify` on the sample's handlers, to test them under duplicates, races and crashes."""
+"""Tests the sample's handlers under duplicates, races and crashes, and with late messages."""
 
-from datetime import UTC, datetime
+from datetime import UTC, datetime, timedelta
 
 from function_app import app
-from shared.testing import Message, Tick, verify
+from shared.testing import Harness, Message, Tick, verify
 from tests.support.event_batches import movement_members
 from tests.support.examples import ORDER_ID, place_order_members
 
@@ -23,3 +23,27 @@ async def test_stock_movements_and_the_close_of_their_day():
     movements = [Message("stock-movements", movement_members(id), message_id=id, partition_key="sku-1") for id in "ab"]
     messages = [*movements, Tick("close_of_day", datetime(2026, 2, 1, 12, tzinfo=UTC))]
     assert (await verify(app, messages, now=datetime(2026, 1, 31, 13, tzinfo=UTC), schedules=20)).schedules > 50
+
+
+async def test_a_late_movement_and_a_late_copy_count_once_in_the_stock_level():
+    harness = Harness(app, now=datetime(2026, 1, 31, 13, tzinfo=UTC))
+    older = movement_members("older", quantity="1", occurredAt="2026-01-30T12:00:00Z")
+    newer = movement_members("newer", quantity="20")
+    for movement in (newer, older, newer):
+        await harness.send("stock-movements", movement, message_id=movement["movementId"], partition_key="sku-1")
+        await harness.advance(timedelta(days=6))
+
+    assert (await harness.get("stock", "sku-1", "level"))["sum"] == "21"
+    assert harness.rejected() == []
+
+
+async def test_an_order_event_that_is_redelivered_after_the_provider_has_forgotten_its_key_is_not_charged():
+    harness = Harness(app, effects={"charge": RECEIPT})
+    await harness.send("orders", place_order_members(), message_id=f"{ORDER_ID}/placed")
+    await harness.advance(timedelta(days=13))
+
+    [placed] = [event for event in harness.published("order-events") if event.subject == "OrderPlaced"]
+    await harness.redeliver(placed.message_id)
+
+    assert len(harness.calls("charge")) == 1
+    assert harness.rejected() == []
