@@ -10,6 +10,7 @@ import shutil
 import sqlite3
 import sys
 from contextlib import AsyncExitStack, closing
+from datetime import UTC, datetime, timedelta
 
 import aiohttp
 import pytest
@@ -36,6 +37,7 @@ RESTORE, COPY_ROLES, SWITCH, FREE_KEYS = re.findall(r"```sh\n(.*?)```", PAGE, re
 ENTRY = re.search(r'```json\n("Cosmos.*?)```', PAGE, re.DOTALL)[1]
 ORDERS = re.search(r'"orders.jsonl"\n(.*?)```', PAGE, re.DOTALL)[1]
 QUERY = re.search(r'"keys.kql"\n(.*?)```', PAGE, re.DOTALL)[1]
+FIND_MARKERS = re.search(r"```sql\n(.*?)```", PAGE, re.DOTALL)[1]
 REPLAY = re.search(r"idempotent-consumers replay .* --journal .*", PAGE)[0]
 DOCTOR, STATUS = re.findall(r"`(idempotent-consumers \w+)`", PAGE.partition("## Restoring")[2].partition("###")[0])
 RESTORED = "https://shop-restored.documents.azure.com:443/"
@@ -90,6 +92,43 @@ def send_mail(invoice: str) -> None:
     with Path(__file__).with_name("mails.txt").open("a") as file:
         print(invoice, file=file)
 """
+TRANSFERS_APP = """
+import os
+from datetime import timedelta
+
+from idempotent_consumers import Refused, UnitOfWork
+from idempotent_consumers.app import IdempotentApp
+
+app = IdempotentApp(database="shop")
+customers = app.container("customers", partition_key="/customerId")
+credits = app.queue("credits")
+
+
+async def add(cents: int, work: UnitOfWork) -> None:
+    total = await work.get("total") or {"id": "total", "cents": 0}
+    work.upsert(total | {"cents": total["cents"] + cents})
+
+
+@app.on_queue("transfers", container=customers, partition="payer", publishes=[credits])
+async def debit(transfer: dict, work: UnitOfWork) -> None:
+    await add(-transfer["cents"], work)
+    work.publish(credits.message(transfer, delay=timedelta(days=1) if transfer.get("tomorrow") else None))
+
+
+@app.on_queue(credits, container=customers, partition="payee")
+async def credit(transfer: dict, work: UnitOfWork) -> None:
+    if transfer["payee"] == os.environ.get("FROZEN"):
+        raise Refused("The account is frozen.")
+    await add(transfer["cents"], work)
+"""
+TRANSFERS = {
+    "finished": {"payer": "ann", "payee": "bob", "cents": 1},
+    "dead-lettered": {"payer": "ann", "payee": "cat", "cents": 20},
+    "delayed": {"payer": "ann", "payee": "dan", "cents": 300, "tomorrow": True},
+    "queued": {"payer": "ann", "payee": "eve", "cents": 4000},
+    "later": {"payer": "ann", "payee": "fay", "cents": 50000},
+}
+"""The transfers by message id, which says what has become of the credit at the restore point."""
 
 
 class Shop:
@@ -105,6 +144,15 @@ class Shop:
         account = await start_cosmos(self.launcher, 0, self.folder / "topology.json", file)
         self.connections[address] = account.connection_string
         return account
+
+    async def start_services(self, file):
+        """Start the provisioned broker, storage and database, and return the database."""
+        settings = self.machine.app_settings
+        self.bus = await start_service_bus(self.launcher, 0, 0, self.folder / "topology.json")
+        storage = await start_azurite(self.launcher, (0, 0, 0))
+        self.connections[settings["ServiceBusConnection__fullyQualifiedNamespace"]] = self.bus.connection_string
+        self.connections[settings["AzureWebJobsStorage__accountName"]] = storage.connection_string
+        return await self.start_account(settings[ENDPOINT], file)
 
     def local(self, settings):
         """Return only the connections of these settings, so that nothing else leads away from this machine."""
@@ -138,13 +186,42 @@ class Shop:
         (self.folder / ".azure/dev/settings.json").write_text(json.dumps(content))
         return self.machine.run("sh", "-c", commands.replace("<new account>", "shop-restored"), code=code)
 
+    def switch_account(self):
+        """Point the app and the commands at the restored account, as the guide does."""
+        topology = json.loads((self.folder / "topology.json").read_text())
+        topology["deployment"]["appSettings"] = json.loads(f"{{{ENTRY}}}")
+        (self.folder / "topology.json").write_text(json.dumps(topology))
+
+        set_variable, provision = SWITCH.rsplit("&&", 1)
+        assert provision.strip() == "azd provision"
+        self.follow(set_variable)
+        self.provision()
+
+    def replay(self, consumer, bodies):
+        """Replay messages, which are given by their ids."""
+        entries = [{"messageId": id, "body": body} for id, body in bodies.items()]
+        (self.folder / "entries.json").write_text(json.dumps(entries))
+        self.follow(f"idempotent-consumers replay {consumer} entries.json --why Restored.")
+
     def send_order(self, line):
         entry = json.loads(line)
+        self.send("orders", entry["messageId"], entry["body"])
+
+    def send(self, queue, id, body):
         with (
             ServiceBusClient.from_connection_string(self.connection("ServiceBusConnection")) as client,
-            client.get_queue_sender("orders") as sender,
+            client.get_queue_sender(queue) as sender,
         ):
-            sender.send_messages(ServiceBusMessage(json.dumps(entry["body"]), message_id=entry["messageId"]))
+            sender.send_messages(ServiceBusMessage(json.dumps(body), message_id=id))
+
+    async def until_credits(self, **expected):
+        """Wait until the broker's counters for the queue of credits have these values."""
+
+        async def are_reached():
+            counters = (await self.bus.statistics())["credits"]
+            return all(getattr(counters, name) == value for name, value in expected.items())
+
+        await eventually(are_reached, SECONDS)
 
     async def send_invoices(self, *ids):
         """Send the invoices, and wait until the app has settled them."""
@@ -178,8 +255,36 @@ def total(account):
     return sum(each["cents"] for each in documents(account, "customers") if each["id"] == "total")
 
 
+def balances(account):
+    stored = documents(account, "customers")
+    return {document["customerId"]: document["cents"] for document in stored if document["id"] == "total"}
+
+
+def is_outbox_empty(account):
+    return not any("unsent" in document for document in documents(account, "customers"))
+
+
+def found_markers(account, restore_point):
+    """Run the guide's query, with the time that the guide asks for."""
+    since = restore_point - timedelta(hours=1)
+    query = FIND_MARKERS.replace("2027-01-09T07:00:00", f"{since:%Y-%m-%dT%H:%M:%S}")
+    with CosmosClient.from_connection_string(account.connection_string) as client:
+        container = client.get_database_client("shop").get_container_client("customers")
+        return list(container.query_items(query, enable_cross_partition_query=True))
+
+
+def back_up(file, to):
+    with closing(sqlite3.connect(file)) as source, closing(sqlite3.connect(to)) as copy:
+        source.backup(copy)
+
+
 @pytest.fixture
-async def shop(tmp_path):
+def app_source():
+    return APP
+
+
+@pytest.fixture
+async def shop(tmp_path, app_source):
     async with AsyncExitStack() as exits:
         azure = exits.enter_context(serving())
         machine = Machine(tmp_path / "shop", install(tmp_path / "library", azure, 1), azure)
@@ -187,7 +292,7 @@ async def shop(tmp_path):
         for name in ("azure.yaml", "host.json"):
             shutil.copy(ROOT / name, machine.folder)
         (machine.folder / ".python-version").write_text(VERSION)
-        (machine.folder / "function_app.py").write_text(APP)
+        (machine.folder / "function_app.py").write_text(app_source)
         machine.cli("topology")
         machine.azd.set(OPERATOR_GROUP_ID="operators")
         cli = f'#!/bin/sh\nAZURE_ENV_NAME=dev exec "{sys.executable}" -m shared.cli "$@"\n'
@@ -200,12 +305,8 @@ async def shop(tmp_path):
 async def test_the_app_the_commands_and_provisioning_use_the_restored_account(shop, tmp_path):
     machine, folder = shop.machine, shop.folder
     roles = shop.provision().of("sqlRoleAssignments").values()
-    bus = await start_service_bus(shop.launcher, 0, 0, folder / "topology.json")
-    storage = await start_azurite(shop.launcher, (0, 0, 0))
-    shop.connections[machine.app_settings["ServiceBusConnection__fullyQualifiedNamespace"]] = bus.connection_string
-    shop.connections[machine.app_settings["AzureWebJobsStorage__accountName"]] = storage.connection_string
-    old = await shop.start_account(machine.app_settings[ENDPOINT], tmp_path / "old.db")
-    with QueueClient.from_connection_string(storage.connection_string, "invoices") as queue:
+    old = await shop.start_services(tmp_path / "old.db")
+    with QueueClient.from_connection_string(shop.connection("AzureWebJobsStorage"), "invoices") as queue:
         queue.create_queue()
 
     # One order and one invoice come before the restore point.
@@ -214,8 +315,7 @@ async def test_the_app_the_commands_and_provisioning_use_the_restored_account(sh
     shop.send_order(first)
     await shop.send_invoices("A-1")
     await eventually(lambda: total(old) == 500, SECONDS)
-    with closing(sqlite3.connect(tmp_path / "old.db")) as source, closing(sqlite3.connect(tmp_path / "new.db")) as copy:
-        source.backup(copy)
+    back_up(tmp_path / "old.db", to=tmp_path / "new.db")
 
     # The others come after it. By default, the log does not have the key of a message that succeeds.
     shop.send_order(second)
@@ -243,13 +343,7 @@ async def test_the_app_the_commands_and_provisioning_use_the_restored_account(sh
     # Provisioning does not undo a change in the portal, and keeps the one that the guide makes.
     machine.app_settings[ENDPOINT] = RESTORED
     assert f"{ENDPOINT} points to another resource" in machine.hook("preprovision", code=1)
-    topology = json.loads((folder / "topology.json").read_text())
-    topology["deployment"]["appSettings"] = json.loads(f"{{{ENTRY}}}")
-    (folder / "topology.json").write_text(json.dumps(topology))
-    set_variable, provision = SWITCH.rsplit("&&", 1)
-    assert provision.strip() == "azd provision"
-    shop.follow(set_variable)
-    shop.provision()
+    shop.switch_account()
 
     host = new.endpoint.removeprefix("http://")
     report = shop.follow(DOCTOR)
@@ -271,10 +365,72 @@ async def test_the_app_the_commands_and_provisioning_use_the_restored_account(sh
     shop.free(duplicates)
     await shop.send_invoices("A-1", "A-2", "A-3")
     await eventually(lambda: total(new) == 730, SECONDS)
-    await eventually(lambda: not any("unsent" in each for each in documents(new, "customers")), SECONDS)
+    await eventually(lambda: is_outbox_empty(new), SECONDS)
     assert host in shop.follow(STATUS)
     await shop.stop()
 
     assert sorted(shop.lines("ledger.txt")) == ["A-1", "A-2", "A-3"]
     assert sorted(shop.lines("mails.txt")) == ["A-1", "A-2", "A-2", "A-3", "A-3"], "These keys were restored."
     assert (documents(old, "customers"), documents(old, "keys")) == before
+
+
+@pytest.mark.parametrize("app_source", [TRANSFERS_APP], ids=["transfers"])
+async def test_the_apps_own_lost_messages_are_found_and_replayed(shop, tmp_path):
+    shop.provision()
+    old = await shop.start_services(tmp_path / "old.db")
+
+    # At the restore point, one credit is finished, one is dead-lettered, one is delayed and one is queued.
+    await shop.start(FROZEN="cat")
+    for id in ("finished", "dead-lettered", "delayed"):
+        shop.send("transfers", id, TRANSFERS[id])
+    await shop.until_credits(completed=1, dead_letter=1, scheduled=1)
+    await shop.stop()
+
+    await shop.start(**{"AzureWebJobs.credit.Disabled": "true"})
+    shop.send("transfers", "queued", TRANSFERS["queued"])
+    await shop.until_credits(active=1)
+    await eventually(lambda: is_outbox_empty(old), SECONDS)
+    await shop.stop()
+
+    restore_point = datetime.now(UTC)
+    back_up(tmp_path / "old.db", to=tmp_path / "new.db")
+
+    # Afterwards, the app applies those three credits, and one more transfer.
+    await shop.bus.advance_clock(timedelta(days=1).total_seconds())
+    await shop.start()
+    shop.follow("idempotent-consumers dead-letters resubmit --consumer credits --why Unfrozen.")
+    shop.send("transfers", "later", TRANSFERS["later"])
+    await shop.until_credits(completed=5)
+    await shop.stop()
+    assert balances(old) == {"ann": -54321, "bob": 1, "cat": 20, "dan": 300, "eve": 4000, "fay": 50000}
+
+    # The restore waits out the duplicate detection window, so the last transfer's credit arrives again.
+    new = await shop.start_account(RESTORED, tmp_path / "new.db")
+    shop.switch_account()
+    await shop.bus.advance_clock(timedelta(minutes=11).total_seconds())
+    shop.replay("transfers", TRANSFERS)
+    await shop.start()
+    await shop.until_credits(completed=6)
+    await eventually(lambda: is_outbox_empty(new), SECONDS)
+    assert balances(new) == {"ann": -54321, "bob": 1, "fay": 50000}
+    assert "No problem was found" in shop.follow(STATUS)
+
+    restored = found_markers(new, restore_point)
+    lost = [row for row in found_markers(old, restore_point) if row not in restored]
+    assert sorted((row["consumer"], row["customerId"]) for row in lost) == [
+        ("credits", "cat"),
+        ("credits", "dan"),
+        ("credits", "eve"),
+    ]
+
+    stored = {document["id"]: document for document in documents(new, "customers")}
+    for row in lost:
+        sent = stored[f"outbox-{row['messageId']}"]
+        history = shop.follow(f"idempotent-consumers explain {sent['key']}")
+        [cause] = [id for id in TRANSFERS if f" {id} " in history]
+        shop.replay(row["consumer"], {row["messageId"]: TRANSFERS[cause]})
+    await shop.stop()
+
+    assert balances(new) == balances(old)
+    restored = found_markers(new, restore_point)
+    assert [row for row in found_markers(old, restore_point) if row not in restored] == []
