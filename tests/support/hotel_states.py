@@ -10,6 +10,10 @@ from tests.support.hotel import booking
 ROOM = "<b>&1"
 SESSION = f"stays:{ROOM}"
 REFUSAL = {"reason": "NotAllowed", "description": "No.", "at": "2026-01-31T12:00:00+00:00"}
+OWN = {"deployment": "hotel/Production", "target": "localhost/mail", "leases": "leases"}
+"""The `outboxOwner` of a message that this deployment has published."""
+FOREIGN = OWN | {"deployment": "hotel/staging", "target": "localhost/mail-staging"}
+"""The `outboxOwner` of a message that another slot has published."""
 
 
 async def work(hotel, count):

@@ -18,7 +18,7 @@ from shared.operations.status.report import status
 from shared.operations.stuck_work import outbox
 from shared.stores.cosmos_errors import read_failure
 from tests.support.hotel import app, booking
-from tests.support.hotel_states import REFUSAL
+from tests.support.hotel_states import FOREIGN, OWN, REFUSAL
 from tests.support.terminal import WHY, choices, with_reason
 
 
@@ -54,8 +54,6 @@ async def test_outbox_messages_are_grouped_and_their_next_steps_work(hotel):
     assert (await hotel.cli.json("audit", "show", "a"))["original"]["document"]["message"] == "kept"
 
 
-OWN = {"deployment": "hotel/Production", "target": "localhost/mail", "leases": "leases"}
-FOREIGN = OWN | {"deployment": "hotel/staging", "target": "localhost/mail-staging"}
 REDIRECTED = FOREIGN | {"target": OWN["target"]}
 
 

@@ -13,9 +13,8 @@ from shared.operations.audit.trail import Audit, find_actions
 from shared.operations.errors import ServiceUnavailable
 from shared.operations.stuck_work import outbox, outbox_backlog
 from tests.console.test_console_sessions import page_with
-from tests.operations.status.test_status import FOREIGN
 from tests.support.console import console  # noqa: F401
-from tests.support.hotel_states import REFUSAL
+from tests.support.hotel_states import FOREIGN, REFUSAL
 from tests.support.terminal import WHY, with_reason
 
 START = datetime.now(UTC) - timedelta(hours=2)
