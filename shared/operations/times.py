@@ -2,5 +2,5 @@
 
 from datetime import UTC, datetime
 
-NEVER = datetime.min.replace(tzinfo=UTC)
-ALWAYS = datetime.max.replace(tzinfo=UTC)
+EARLIEST = datetime.min.replace(tzinfo=UTC)
+LATEST = datetime.max.replace(tzinfo=UTC)

@@ -27,7 +27,7 @@ from ...stores import cosmos_sql
 from ...stores.cosmos_paging import Query
 from ...stores.items import has_expired
 from ..errors import InvalidRequest
-from ..times import NEVER
+from ..times import EARLIEST
 
 MAX_RESULTS = 10_000
 MESSAGE_ID_PATH = "/marker/messageId/?"
@@ -84,7 +84,12 @@ class CosmosQueries:
         self._calling = calling
 
     async def by_id(
-        self, ids: Collection[str], partition: str | None = None, *, since: datetime = NEVER, limit: int | None = None
+        self,
+        ids: Collection[str],
+        partition: str | None = None,
+        *,
+        since: datetime = EARLIEST,
+        limit: int | None = None,
     ) -> list[Stored]:
         """Find the documents that have one of these ids, in one partition or in any, and were written since `since`."""
         if partition is not None and not self._is_valid(partition):
@@ -92,7 +97,7 @@ class CosmosQueries:
 
         values: dict[str, Any] = {f"id{position}": id for position, id in enumerate(sorted(ids))}
         where = f"c.id IN ({', '.join('@' + name for name in values)})"
-        if since > NEVER:
+        if since > EARLIEST:
             where += " AND c._ts >= @second"
             values["second"] = int(since.timestamp())
         return await self._select(where, values, partition=partition, limit=limit)

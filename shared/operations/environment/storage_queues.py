@@ -16,7 +16,7 @@ from ...idempotency import Outgoing, TransientFailure
 from ...network.http_client import SdkSession
 from ...parking.storage_account import API_VERSION
 from ..errors import InvalidRequest, ServiceUnavailable, first_line
-from ..times import ALWAYS
+from ..times import LATEST
 from .services import Services
 
 _MAX_PEEKED = 32
@@ -62,7 +62,7 @@ async def peek_storage_queue(broker: Services, name: str) -> tuple[list[QueueMes
 def expiry_of(message: QueueMessage) -> datetime | None:
     """The service gives a message that never expires a date in the year 9999."""
     expiry = message.expires_on
-    return expiry if expiry and expiry.year < ALWAYS.year else None
+    return expiry if expiry and expiry.year < LATEST.year else None
 
 
 class StorageQueueSender:

@@ -10,7 +10,7 @@ from typing import Any
 from ...idempotency.ordering.backlog import AWAITED
 from ...stores.table_rows import FIRST_MARKER, MESSAGE_ID, NOT_BACKLOG, SCHEMA, VERSION, encode_key, row_key
 from ..errors import ServiceUnavailable
-from ..times import NEVER
+from ..times import EARLIEST
 from .cosmos_queries import CosmosQueries, Stored
 
 _IDS_IN_A_FILTER = 13
@@ -30,7 +30,12 @@ class TableQueries(CosmosQueries):
     """
 
     async def by_id(
-        self, ids: Collection[str], partition: str | None = None, *, since: datetime = NEVER, limit: int | None = None
+        self,
+        ids: Collection[str],
+        partition: str | None = None,
+        *,
+        since: datetime = EARLIEST,
+        limit: int | None = None,
     ) -> list[Stored]:
         if partition is not None and not self._is_valid(partition):
             return []

@@ -16,7 +16,7 @@ from azure.storage.queue.aio import QueueClient
 from ...app import Service
 from ..environment.services import Services
 from ..errors import InvalidRequest, ServiceUnavailable, gather
-from ..times import ALWAYS
+from ..times import LATEST
 from .poison_messages import PAGE
 
 _HIDDEN_SECONDS = 60
@@ -132,7 +132,7 @@ class PoisonReceiver:
                 first = await anext(received.by_page(), None)
                 page = [each async for each in first] if first else []
         for each in page:
-            self._held[each.id] = _Hold(each.pop_receipt or "", each.expires_on or ALWAYS, asked_at)
+            self._held[each.id] = _Hold(each.pop_receipt or "", each.expires_on or LATEST, asked_at)
         return page
 
     async def _count(self, **options: Any) -> int:

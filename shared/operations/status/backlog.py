@@ -7,7 +7,7 @@ from datetime import datetime, timedelta
 
 from ..environment.services import Services
 from ..environment.sources import Source
-from ..times import NEVER
+from ..times import EARLIEST
 
 STALLED_AFTER = timedelta(minutes=10)
 """How long work may wait without progress. A cold start, a deployment or a slow batch takes less."""
@@ -34,7 +34,7 @@ class Unread:
 
 @dataclass(frozen=True, slots=True)
 class Backlog:
-    cleared_until: datetime = NEVER
+    cleared_until: datetime = EARLIEST
     """Every message that failed before this time has left the source."""
     stall: Waiting | None = None
     redelivered: Sequence[Waiting] = ()
