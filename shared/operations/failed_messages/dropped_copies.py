@@ -42,7 +42,10 @@ def risk_from_rules(topology: Topology, declared: Declared, copy: Copy) -> str:
 
 
 def note_versions(declared: Declared | None, gaps: Gaps) -> None:
-    """This is no warning, because the app has asked for stale messages to be dropped."""
+    """Note that a consumer with `versions=` may drop a copy as stale.
+
+    This is no warning, because the app has asked for stale messages to be dropped.
+    """
     if declared and getattr(declared.consumer, "versions", None):
         gaps.note(f"{declared.consumer.name} drops a copy as stale if it has already applied a newer version.")
 

@@ -53,7 +53,11 @@ async def markers_left_behind(declared: Declared, copies: Sequence[tuple[OpenMes
 def _places_left_behind(
     declared: Declared, consumer: IdempotentConsumer[Any], original: OpenMessage, copy: Delivery
 ) -> dict[Place, str]:
-    """A removed consumer's marker is found only if it had its successor's container, identity and partition."""
+    """Return the places of the original's markers that the copy does not use, each with its key.
+
+    The result is empty if the copy uses no new place. A removed consumer's marker is found only if it had its
+    successor's container, identity and partition.
+    """
     failed = original.failed
     is_same_consumer = consumer.name in (failed.consumer, failed.successor)
     earlier = consumer if is_same_consumer else replace(consumer, name=failed.consumer.lstrip("/"))
