@@ -99,9 +99,8 @@ class TimerRun[M]:
     def _decide(self) -> _Decision:
         """Decide whether the next step starts."""
         if self.done < _ENOUGH_STEPS:
-            # Even if a whole step may not fit, this one may be quicker than the earlier ones.
-            quickest_effect = min(self._longest_calls.values(), default=0.0)
-            return _Decision.START if self._has_time_for(quickest_effect) else _Decision.FAIL
+            # This step may be quicker than the earlier ones. `_timing_call` refuses a call that does not fit.
+            return _Decision.START if self._has_time_for(0) else _Decision.FAIL
 
         most_steps = _MAX_STEPS if self._limit else _MAX_STEPS_WITHOUT_DEADLINE
         has_room = self.done < most_steps and self._elapsed() + self._longest_step < self._usable

@@ -213,7 +213,7 @@ def test_steady_steps_with_a_slow_and_a_quick_call_finish_if_they_fit():
     assert (run.ending, run.processed) == ("finished", 10)
 
 
-def test_a_step_starts_if_there_is_time_for_the_quickest_effect():
+def test_a_quick_step_starts_although_a_slow_one_would_not_fit():
     class Mailing(Billing):
         async def _bill(self, occurrence, work):
             if occurrence.step == "0":
