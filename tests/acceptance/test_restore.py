@@ -130,6 +130,24 @@ TRANSFERS = {
 }
 """The transfers by message id, which says what has become of the credit at the restore point."""
 
+STEPS_APP = """
+import os
+
+from idempotent_consumers import Refused, UnitOfWork
+from idempotent_consumers.app import IdempotentApp
+
+app = IdempotentApp(database="shop")
+customers = app.container("customers", partition_key="/customerId")
+
+
+@app.on_queue("steps", container=customers, partition="customer_id", sessions=True)
+async def add_step(step: dict, work: UnitOfWork) -> None:
+    if os.environ.get("IS_BROKEN"):
+        raise Refused("No tariff.")
+    order = await work.get("order") or {"id": "order", "steps": []}
+    work.upsert(order | {"steps": [*order["steps"], step["number"]]})
+"""
+
 
 class Shop:
     """A provisioned project, and the stand-ins for its resources."""
@@ -197,9 +215,9 @@ class Shop:
         self.follow(set_variable)
         self.provision()
 
-    def replay(self, consumer, bodies):
+    def replay(self, consumer, bodies, **fields):
         """Replay messages, which are given by their ids."""
-        entries = [{"messageId": id, "body": body} for id, body in bodies.items()]
+        entries = [{"messageId": id, "body": body, **fields} for id, body in bodies.items()]
         (self.folder / "entries.json").write_text(json.dumps(entries))
         self.follow(f"idempotent-consumers replay {consumer} entries.json --why Restored.")
 
@@ -207,18 +225,18 @@ class Shop:
         entry = json.loads(line)
         self.send("orders", entry["messageId"], entry["body"])
 
-    def send(self, queue, id, body):
+    def send(self, queue, id, body, **options):
         with (
             ServiceBusClient.from_connection_string(self.connection("ServiceBusConnection")) as client,
             client.get_queue_sender(queue) as sender,
         ):
-            sender.send_messages(ServiceBusMessage(json.dumps(body), message_id=id))
+            sender.send_messages(ServiceBusMessage(json.dumps(body), message_id=id, **options))
 
-    async def until_credits(self, **expected):
-        """Wait until the broker's counters for the queue of credits have these values."""
+    async def until_counters(self, queue, **expected):
+        """Wait until the broker's counters for the queue have these values."""
 
         async def are_reached():
-            counters = (await self.bus.statistics())["credits"]
+            counters = (await self.bus.statistics())[queue]
             return all(getattr(counters, name) == value for name, value in expected.items())
 
         await eventually(are_reached, SECONDS)
@@ -383,12 +401,12 @@ async def test_the_apps_own_lost_messages_are_found_and_replayed(shop, tmp_path)
     await shop.start(FROZEN="cat")
     for id in ("finished", "dead-lettered", "delayed"):
         shop.send("transfers", id, TRANSFERS[id])
-    await shop.until_credits(completed=1, dead_letter=1, scheduled=1)
+    await shop.until_counters("credits", completed=1, dead_letter=1, scheduled=1)
     await shop.stop()
 
     await shop.start(**{"AzureWebJobs.credit.Disabled": "true"})
     shop.send("transfers", "queued", TRANSFERS["queued"])
-    await shop.until_credits(active=1)
+    await shop.until_counters("credits", active=1)
     await eventually(lambda: is_outbox_empty(old), SECONDS)
     await shop.stop()
 
@@ -400,7 +418,7 @@ async def test_the_apps_own_lost_messages_are_found_and_replayed(shop, tmp_path)
     await shop.start()
     shop.follow("idempotent-consumers dead-letters resubmit --consumer credits --why Unfrozen.")
     shop.send("transfers", "later", TRANSFERS["later"])
-    await shop.until_credits(completed=5)
+    await shop.until_counters("credits", completed=5)
     await shop.stop()
     assert balances(old) == {"ann": -54321, "bob": 1, "cat": 20, "dan": 300, "eve": 4000, "fay": 50000}
 
@@ -410,7 +428,7 @@ async def test_the_apps_own_lost_messages_are_found_and_replayed(shop, tmp_path)
     await shop.bus.advance_clock(timedelta(minutes=11).total_seconds())
     shop.replay("transfers", TRANSFERS)
     await shop.start()
-    await shop.until_credits(completed=6)
+    await shop.until_counters("credits", completed=6)
     await eventually(lambda: is_outbox_empty(new), SECONDS)
     assert balances(new) == {"ann": -54321, "bob": 1, "fay": 50000}
     assert "No problem was found" in shop.follow(STATUS)
@@ -434,3 +452,38 @@ async def test_the_apps_own_lost_messages_are_found_and_replayed(shop, tmp_path)
     assert balances(new) == balances(old)
     restored = found_markers(new, restore_point)
     assert [row for row in found_markers(old, restore_point) if row not in restored] == []
+
+
+@pytest.mark.parametrize("app_source", [STEPS_APP], ids=["steps"])
+async def test_a_session_that_was_blocked_after_the_restore_point_keeps_its_order(shop, tmp_path):
+    def send(number):
+        shop.send("steps", f"step-{number}", {"customer_id": "ann", "number": number}, session_id="ann:order-7")
+
+    shop.provision()
+    await shop.start_services(tmp_path / "old.db")
+    await shop.start()
+    send(0)
+    await shop.until_counters("steps", completed=1)
+    await shop.stop()
+    back_up(tmp_path / "old.db", to=tmp_path / "new.db")
+
+    # A bad deployment blocks the session, and one more step is queued when the app is stopped.
+    await shop.start(IS_BROKEN="true")
+    send(1)
+    send(2)
+    await shop.until_counters("steps", dead_lettered=2)
+    await shop.stop()
+    send(3)
+
+    new = await shop.start_account(RESTORED, tmp_path / "new.db")
+    shop.switch_account()
+    bodies = {}
+    for letter in json.loads(shop.follow("idempotent-consumers dead-letters list --json"))["messages"]:
+        shop.follow(f"idempotent-consumers dead-letters show {letter['name']} --save-body {letter['message_id']}")
+        bodies[letter["message_id"]] = json.loads((shop.folder / letter["message_id"]).read_text())
+    shop.replay("steps", bodies, sessionId="ann:order-7")
+    await shop.start()
+    await shop.until_counters("steps", completed=2)
+
+    assert [document["steps"] for document in documents(new, "customers") if "steps" in document] == [[0, 1, 2, 3]]
+    assert shop.follow(STATUS, code=1).count("only clears the list") == 2
