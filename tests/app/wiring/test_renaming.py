@@ -9,6 +9,7 @@ from pydantic import create_model
 from shared.app import DeclarationError, IdempotentApp, Runtime
 from shared.idempotency import Delivery, Duplicate, Effect, Processed, Stale, TransientFailure, Versions
 from shared.operations.failed_messages.identification import key_of
+from shared.operations.failed_messages.model import FailedMessage
 from shared.operations.failed_messages.remedies import next_step
 
 from ..releases import Releases, deliver, post
@@ -136,18 +137,15 @@ async def test_a_dead_letter_of_the_earlier_queue_is_resubmitted_to_the_renamed_
     async def handle(message: dict, work): ...
 
     runtime = Runtime(app, {})
-    message = SimpleNamespace(
+    message = FailedMessage(
         name="/old:2",
         consumer="/old",
         source="old",
         reason="Refused",
         description="No.",
-        gap=None,
-        was_edited=False,
-        unbound_body=None,
-        successor=None,
-        enqueued_at=None,
+        message_id="m",
         since=datetime.now(UTC),
+        body_bytes=2,
     )
     services, source = (
         SimpleNamespace(app=app, runtime=runtime, consumers=runtime.consumers),
