@@ -24,7 +24,7 @@ class StrictVersions:
     def assign(self, step):
         """Choose the step's entity, and give it the next version. Other partitions use the same entities."""
         entities = _ENTITIES.get(self._world.scenario.versions)
-        if not entities or step.fault == "unwanted":
+        if not entities or step.fault in ("unwanted", "unknown"):  # No handler counts the versions of these types.
             return
 
         name = entities[0] if step.fault in (*DELAYS, "wrong") else self._world.random.choice(entities)
