@@ -43,13 +43,17 @@ SHARED_SEEDS = [
     *(1137, 1170, 1185, 1212, 1224, 1227, 1251, 1252, 1271, 1277, 1351, 1356, 1357),
 ]
 """Together, they cross each layout with each store, and both old releases with each time at which they run."""
+VERSION_SEEDS = [910152, 910168, 910173, 910183, 910204, 910208, 910214, 910224, 910227, 910229, 910240, 910429, 910436]
+"""Together, they have each fault of a version, each store, ten deliveries, and 0.11.0 at each time at which it runs."""
+REACHED_WITH_VERSIONS = {"replaced a version's body", "several blocked sessions", "killed", "replayed", "opened"}
 WITHOUT_OUTAGES = replace(SEARCH, draw=draw_without_outages)
 EQUAL_IDS = replace(SEARCH, draw=draw_with_equal_ids)
 SEEDS = {
     "first": (EQUAL_IDS, [2, 3], {"slots", "opened"}),
-    "all": (WITHOUT_OUTAGES, [*range(4, 30), 40, 58, 161, 441, 629, 1050, 1158, 4169, 7120066], REACHED),
+    "all": (WITHOUT_OUTAGES, [*range(4, 30), 40, 58, 161, 441, 629, 1050, 1158, 3647, 4169, 7120066], REACHED),
     "outages": (EQUAL_IDS, [7, 9, 11, 25, 29, 243], {"Failed", *(f"{name} failed" for name in FUNCTIONS)}),
     "shared partitions": (replace(SEARCH, draw=draw_without_versions), SHARED_SEEDS, REACHED_IF_SHARED),
+    "strict versions": (SEARCH, VERSION_SEEDS, REACHED_WITH_VERSIONS),
 }
 
 
