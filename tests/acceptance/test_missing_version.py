@@ -7,6 +7,7 @@ from datetime import timedelta
 
 from azure.servicebus import ServiceBusClient, ServiceBusMessage
 
+from shared.transports import service_bus
 from tests.docs.pages import ROOT
 from tests.support.dev import run, running_dev
 from tests.support.terminal import with_reason
@@ -66,7 +67,9 @@ def applied(folder):
     return run(folder, "documents", "get", "tenants", "acme", "o7")["document"]["steps"]
 
 
-def test_the_printed_commands_apply_every_version_in_order(tmp_path):
+def test_the_printed_commands_apply_every_version_in_order(tmp_path, monkeypatch):
+    # The commands import the app into this process, so its change must be undone for later tests.
+    monkeypatch.setattr(service_bus, "PATIENCE", service_bus.PATIENCE)
     shutil.copy(ROOT / "host.json", tmp_path)
     (tmp_path / "function_app.py").write_text(APP)
 
