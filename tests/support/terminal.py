@@ -16,7 +16,6 @@ from unittest.mock import patch
 
 import pytest
 
-from shared.cli.invocation import Invocation
 from shared.cli.main import main
 
 from .isolation import isolated
@@ -117,7 +116,11 @@ async def side_by_side(operators) -> list[list[int]]:
 
     Commands normally copy their settings to `os.environ`. That is disabled here, because the threads share it.
     """
-    with patch.object(Invocation, "exported_settings", nullcontext), patch.dict(os.environ):
+    with (
+        patch("shared.cli.invocation.exported", return_value=nullcontext()),
+        patch("shared.cli.operating.exported", return_value=nullcontext()),
+        patch.dict(os.environ),
+    ):
         threads = [asyncio.create_task(asyncio.to_thread(list, map(main, commands))) for commands in operators]
         await asyncio.wait(threads)  # wait for all, even after a failure, so none outlives the test
     return [thread.result() for thread in threads]
