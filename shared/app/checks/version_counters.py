@@ -1,17 +1,31 @@
-"""Warns if one entity's versions seem to be divided among consumers, each of which counts them separately."""
+"""Warns if consumers count one entity's versions separately, or if a consumer's handlers disagree about them.
 
-from collections.abc import Iterable
+Both checks guess from the declarations which handlers mean the same entity, so neither fails a strict app.
+"""
+
+from collections.abc import Iterable, Iterator, Sequence
 from itertools import combinations
+from typing import Any
 
 from ...idempotency import Versions
 from ...idempotency.diagnostics.mistakes import warn_once
+from ...idempotency.ordering.versions import whole_partition
 from ..declarations import ConsumerDeclaration
+from ..messages.fields import field_types
 from .partitioning import partition_fields
 
 _SEPARATE_COUNTERS = (
     "Consumers %r and %r each keep their own version counters, so an old message of one can overwrite a newer one of "
     "the other. If they write the same documents, store the version there and compare it in the handlers instead of "
     "passing versions=, or use latest_state=True."
+)
+_NOT_STRICT = (
+    "Consumer %r: %s lacks strict=True, but shares the version counters of %s, which has it. So a message can skip "
+    "versions, which are then dropped as stale. Pass the same versions= to every handler of that entity."
+)
+_NOT_VERSIONED = (
+    "Consumer %r: %s has no versions=, but its message has the version and the entity that %s checks. So an old "
+    "message can overwrite a newer one. If both handle one entity, pass the same versions= to every handler of it."
 )
 
 
@@ -42,3 +56,55 @@ def _receive_different_messages(first: ConsumerDeclaration, second: ConsumerDecl
     if first.source != second.source:
         return True
     return bool(first.subjects and second.subjects) and set(first.subjects).isdisjoint(second.subjects)
+
+
+def warn_of_disagreeing_handlers(consumers: Iterable[ConsumerDeclaration]) -> None:
+    for consumer in consumers:
+        for lax, checking in _pairs(consumer.parts):
+            if warning := _disagreement(lax, checking):
+                warn_once(warning, consumer.name, lax.handler_name, checking.handler_name)
+                break
+
+
+def _pairs[T](handlers: Sequence[T]) -> Iterator[tuple[T, T]]:
+    """Yield each pair in both orders, so that a later handler only adds pairs at the end.
+
+    The check runs after every decorator. It must find the same pair each time, or it would log another warning.
+    """
+    for index, later in enumerate(handlers):
+        for earlier in handlers[:index]:
+            yield later, earlier
+            yield earlier, later
+
+
+def _disagreement(lax: ConsumerDeclaration, checking: ConsumerDeclaration) -> str | None:
+    """Return the warning if `lax` seems to lack a check of versions that `checking` has."""
+    expected = _versions_of(checking)
+    if expected is None or lax.options.get("partition") != checking.options.get("partition"):
+        return None
+
+    declared = _versions_of(lax)
+    if declared is None:
+        has_fields = _has_field(lax.message_type, expected.of) and _has_field(lax.message_type, expected.entity)
+        return _NOT_VERSIONED if has_fields else None
+
+    shares_counters = _counted_entity(lax, declared) == _counted_entity(checking, expected)
+    return _NOT_STRICT if shares_counters and expected.strict and not declared.strict else None
+
+
+def _versions_of(handler: ConsumerDeclaration) -> Versions | None:
+    given = handler.options.get("versions")
+    return given if given is None or isinstance(given, Versions) else Versions(given)
+
+
+def _counted_entity(handler: ConsumerDeclaration, versions: Versions) -> object:
+    """Return what selects a counter. An entity that also selects the partition uses the partition's counter."""
+    return whole_partition if versions.entity in partition_fields(handler) else versions.entity
+
+
+def _has_field(message_type: Any, selector: object) -> bool:
+    """Return whether a selector names a typed field of a model. The fields of a `dict` are unknown."""
+    try:
+        return isinstance(selector, str) and Any not in field_types(message_type, selector)
+    except Exception:  # noqa: BLE001 - the field is missing, or the model's annotations cannot be evaluated
+        return False
