@@ -31,6 +31,8 @@ class MemoryRunner:
         self._loop = Loop()  # type: ignore[abstract]  # it has no I/O methods
         self._lock = threading.RLock()
         self._calls: set[asyncio.Task[Any]] = set()
+        self._tasks: set[asyncio.Task[Any]] = set()  # `asyncio.all_tasks` would walk those of every loop.
+        self._loop.on_task = self._track
         own_clock = VirtualClock(self._loop, clock.start)
 
         def store(container: Container) -> MemoryStore:
@@ -74,6 +76,10 @@ class MemoryRunner:
             task.add_done_callback(self._calls.discard)
             return task
 
+    def _track(self, task: asyncio.Task[Any]) -> None:
+        self._tasks.add(task)
+        task.add_done_callback(self._tasks.discard)
+
     def _pauses(self, task: asyncio.Task[Any]) -> Iterator[float]:
         """Run the task. While it waits, time passes at its normal rate if a function is running, and else at once."""
         while True:
@@ -81,7 +87,7 @@ class MemoryRunner:
                 self._loop.run_until_idle()
                 if task.done():
                     return
-                is_renewing = bool(asyncio.all_tasks(self._loop) - self._calls)
+                is_renewing = bool(self._tasks - self._calls)
                 timer = self._loop.next_timer() or 0.0
                 self._loop.advance_to(self._loop.time() + _POLL_SECONDS if is_renewing else timer)
             if is_renewing:
