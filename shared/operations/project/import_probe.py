@@ -9,6 +9,9 @@ import os
 import site
 import sys
 from collections.abc import Collection, Iterator, Sequence
+from email.message import Message
+from email.parser import HeaderParser
+from functools import cache
 from importlib import import_module, metadata
 from importlib.machinery import ModuleSpec, PathFinder
 from pathlib import Path
@@ -22,9 +25,20 @@ def file_key(path: object) -> str:
     return os.path.normcase(os.path.abspath(str(path)))
 
 
+def headers_of(distribution: metadata.Distribution) -> Message:
+    """Return the fields of its metadata. `Distribution.metadata` would parse its whole README at each access."""
+    text = distribution.read_text("METADATA") or distribution.read_text("PKG-INFO") or distribution.read_text("")
+    return _parse_headers((text or "").partition("\n\n")[0])
+
+
+@cache
+def _parse_headers(text: str) -> Message:
+    return HeaderParser().parsestr(text)
+
+
 def metadata_key(distribution: metadata.Distribution) -> str:
     """Tell a distribution from its copies in other folders."""
-    return file_key(distribution.locate_file(f"{distribution.metadata.get('Name')}.dist-info"))
+    return file_key(distribution.locate_file(f"{headers_of(distribution).get('Name')}.dist-info"))
 
 
 class _Finder:
