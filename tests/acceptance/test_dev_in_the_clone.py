@@ -10,6 +10,7 @@ import sys
 import pytest
 
 from tests.support.dev import ROOT, TIMEOUT_SECONDS, running_dev
+from tests.support.source_folders import copy_sources
 from tests.support.terminal import run_in
 
 ORDER = {
@@ -31,7 +32,7 @@ def clone(tmp_path):
     for name in ("function_app.py", "idempotent_consumers.py", "host.json", "topology.json"):
         shutil.copy(ROOT / name, folder)
     for name in ("shared", "local"):
-        shutil.copytree(ROOT / name, folder / name, ignore=shutil.ignore_patterns(".*", "node_modules"))
+        copy_sources(ROOT / name, folder / name, without=(".*", "node_modules"))
     (folder / "local/azurite/node_modules").symlink_to(ROOT / "local/azurite/node_modules")
     return folder
 
@@ -105,7 +106,7 @@ def test_func_gets_a_value_that_only_the_terminal_of_dev_has(clone, paste, monke
 def test_a_second_copy_that_func_would_load_is_named(clone, tmp_path, imported, is_installed, is_clone, warns):
     installed = tmp_path / "site-packages/idempotent_consumers"
     if is_installed:
-        shutil.copytree(clone / "shared", installed)
+        copy_sources(clone / "shared", installed)
     folder = clone if is_clone else tmp_path
     (folder / "function_app.py").write_text(f"import {imported}, azure.functions as func\napp = func.FunctionApp()")
 

@@ -27,6 +27,7 @@ from tests.infra.compiler import compile_bicep
 from tests.infra.conftest import VERSION
 from tests.infra.resource_manager import serving
 from tests.infra.tree import INFRA, ROOT
+from tests.support.source_folders import copy_sources
 from tests.support.templates import escaped
 from tests.support.waiting import eventually
 
@@ -306,7 +307,7 @@ async def shop(tmp_path, app_source):
     async with AsyncExitStack() as exits:
         azure = exits.enter_context(serving())
         machine = Machine(tmp_path / "shop", install(tmp_path / "library", azure, 1), azure)
-        shutil.copytree(machine.library / "infra", machine.folder / "infra")
+        copy_sources(machine.library / "infra", machine.folder / "infra")
         for name in ("azure.yaml", "host.json"):
             shutil.copy(ROOT / name, machine.folder)
         (machine.folder / ".python-version").write_text(VERSION)

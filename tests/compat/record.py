@@ -18,6 +18,7 @@ from tests.compat.recorded import HERE, RELEASES, ROOT, SNAPSHOT, folder_of, wri
 from tests.compat.test_surface import incompatibilities
 from tests.infra.arm import Deployment
 from tests.infra.compiler import compile_bicep
+from tests.support.source_folders import copy_sources
 
 _EDITED_BY_USERS = (
     *("function_app.py", "topology.json"),
@@ -87,7 +88,7 @@ async def keyed_project(tree):
     await run(sys.executable, "-m", "ops", "topology", cwd=project, PYTHONPATH=str(tree))
     files = {f"keyed/{name}": (project / name).read_text() for name in ("function_app.py", "topology.json")}
 
-    shutil.copytree(tree / "infra", project / "infra")
+    copy_sources(tree / "infra", project / "infra")
     shutil.copy(tree / ".python-version", project)
     return files | {"keyed/PROVISIONED": provisioned(project)}
 

@@ -1,6 +1,5 @@
 """Tests that the project from each release's `init` works unchanged with the current library."""
 
-import shutil
 import sys
 
 import pytest
@@ -9,6 +8,7 @@ from tests.compat.record import run
 from tests.compat.recorded import RELEASES, ROOT, files_of, files_under, write_files
 from tests.infra.compiler import compile_bicep
 from tests.infra.tree import INFRA
+from tests.support.source_folders import copy_sources
 
 WITH_INIT = [release for release in RELEASES if files_under(release, "init/")]
 WITH_TEMPLATE = [release for release in RELEASES if "infra/main.bicep" in files_of(release)]
@@ -31,6 +31,6 @@ async def test_a_project_passes_the_topology_check_of_its_provisioning_hook(rele
 @pytest.mark.parametrize("release", WITH_TEMPLATE)
 def test_a_main_template_compiles_with_the_current_modules(release, tmp_path):
     """`init --refresh` replaces the modules, but keeps a main.bicep that the team has edited."""
-    shutil.copytree(INFRA, tmp_path / "infra")
+    copy_sources(INFRA, tmp_path / "infra")
     write_files(tmp_path, files_under(release, "init/") | {"infra/main.bicep": files_of(release)["infra/main.bicep"]})
     assert compile_bicep(tmp_path / "infra/main.bicep")["resources"]

@@ -6,7 +6,6 @@ While a file named `hold` is in an app's folder, its main function logs "holding
 import json
 import os
 import re
-import shutil
 import signal
 import urllib.request
 from contextlib import contextmanager
@@ -14,6 +13,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from tests.support.dev import Dev
+from tests.support.source_folders import copy_sources
 
 from .terminal import Terminal
 
@@ -61,7 +61,7 @@ class RunningApp:
 @contextmanager
 def running(name, parent, environment, edit=lambda source: source):
     """Copy an app into `parent`, change its source with `edit`, and run it with the installed command."""
-    folder = shutil.copytree(APPS / name, parent / name)
+    folder = copy_sources(APPS / name, parent / name)
     source = folder / "function_app.py"
     source.write_text(edit(source.read_text()))
     (folder / "local.settings.json").write_text(json.dumps({"IsEncrypted": False, "Values": SETTINGS[name]}))

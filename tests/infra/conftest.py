@@ -1,10 +1,11 @@
 """Provides a temporary project folder with the deployment scripts, a fake azd and a fake Resource Manager."""
 
-import shutil
 import sysconfig
 from importlib import import_module
 
 import pytest
+
+from tests.support.source_folders import copy_sources
 
 from .fake_azd import install_azd
 from .resource_manager import serving
@@ -17,7 +18,7 @@ VERSION = sysconfig.get_python_version()
 def project(tmp_path, monkeypatch):
     """Create a project and make it the working directory. Its fake azd stores variables as files in `variables/`."""
     folder = tmp_path / "my project"
-    shutil.copytree(INFRA, folder / "infra")
+    copy_sources(INFRA, folder / "infra")
     (folder / ".python-version").write_text(f"{VERSION}\n")
     (folder / "topology.json").write_text("{}")
     install_azd(folder / "bin", folder / "variables")

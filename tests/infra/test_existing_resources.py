@@ -8,6 +8,7 @@ import pytest
 from shared.app.infrastructure.limits import UNLIMITED_TTL
 from shared.app.infrastructure.topology import Topology
 from shared.operations.project.templates import template_problems
+from tests.support.source_folders import copy_sources
 
 from .arm import Deployment
 from .compiler import compile_bicep
@@ -41,7 +42,7 @@ def tiers(deployment):
 @pytest.fixture(scope="module")
 def template(tmp_path_factory):
     folder = tmp_path_factory.mktemp("described")
-    shutil.copytree(INFRA, folder / "infra")
+    copy_sources(INFRA, folder / "infra")
     shutil.copy(ROOT / ".python-version", folder)
     (folder / "topology.json").write_text(json.dumps(DESCRIBED))
     return compile_bicep(folder / "infra/main.bicep")

@@ -2,13 +2,13 @@
 
 import json
 import re
-import shutil
 
 import pytest
 
 from tests.docs.pages import path_of, source_of
 from tests.manual.transcript import matches
 from tests.support.recipes import unchained
+from tests.support.source_folders import copy_sources
 from tests.support.terminal import run_in
 
 from .namespace_owner import BUS, STREAMS, Owner
@@ -47,7 +47,7 @@ def test_the_guides_second_service_is_deployed_once_its_request_is_fulfilled(azu
     billing = checkout("billing", new=None)
     billing.environment["PYTHONPATH"] = str(ROOT)  # The real command line.
     assert run_in(tmp_path, "init", "billing").code == 0
-    shutil.copytree(tmp_path / "billing", billing.folder, dirs_exist_ok=True)
+    copy_sources(tmp_path / "billing", billing.folder)
     (billing.folder / "infra/hooks/prepackage.py").write_text("")
     (billing.folder / "function_app.py").write_text(source_of(GUIDE))
     (billing.folder / "topology.json").unlink()

@@ -10,6 +10,7 @@ import pytest
 import yaml
 
 from tests.support.machine import write_script
+from tests.support.source_folders import copy_sources
 
 ROOT = Path(__file__).parents[2]
 OPTIMISED = "echo --prefix=/usr --enable-optimizations"
@@ -33,7 +34,7 @@ def make_calls(tmp_path, tmp_path_factory, system_tools):
     for script in (".ci/run", "local/prepare.sh"):
         (tmp_path / script).parent.mkdir()
         shutil.copy(ROOT / script, tmp_path / script)
-    shutil.copytree(ROOT / "local/toolchain", tmp_path / "local/toolchain")
+    copy_sources(ROOT / "local/toolchain", tmp_path / "local/toolchain")
 
     tools = tmp_path / "bin"
     write_script(tools / "python3.13", OPTIMISED)

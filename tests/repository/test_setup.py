@@ -10,6 +10,7 @@ import pytest
 
 from local.dev.azurite import azurite_program
 from tests.support.machine import write_script
+from tests.support.source_folders import copy_sources
 
 ROOT = Path(__file__).parents[2]
 WORKS = "exit 0"
@@ -44,7 +45,7 @@ class Machine:
         (home / "downloads").touch()
 
         self.clone = home / "shop"
-        shutil.copytree(ROOT / "local/toolchain", self.clone / "local/toolchain")
+        copy_sources(ROOT / "local/toolchain", self.clone / "local/toolchain")
         for pattern in ("Makefile", "*.txt", "local/prepare.sh", "local/idempotent-consumers"):
             for file in ROOT.glob(pattern):
                 shutil.copy2(file, self.clone / file.relative_to(ROOT))
@@ -164,7 +165,7 @@ def test_an_interrupted_download_is_repeated(machine, number):
 
 
 def test_the_slower_of_two_clones_uses_the_download_of_the_faster(machine):
-    other_clone = shutil.copytree(machine.clone, machine.home / "other")
+    other_clone = copy_sources(machine.clone, machine.home / "other")
     slower, pause = machine.start_paused_download()
     with pause:
         machine.clone = other_clone

@@ -20,6 +20,7 @@ from shared.transports.webhooks import WebhookConsumer
 from shared.wiring import app
 from tests.support.child_process import report_of
 from tests.support.settlement_service import serving
+from tests.support.source_folders import copy_sources
 
 ROOT = Path(__file__).parents[2]
 CONSUMERS = app().consumers
@@ -230,7 +231,7 @@ async def test_typo_in_a_declaration_or_the_topology_fails_indexing(
     tmp_path: Path, file: str, right: str, mistyped: str, error: str
 ) -> None:
     """Failing at start-up is safe, because the host then starts no triggers, and messages stay in their queues."""
-    shutil.copytree(ROOT / "shared", tmp_path / "shared")
+    copy_sources(ROOT / "shared", tmp_path / "shared")
     shutil.copy(ROOT / "function_app.py", tmp_path)
     shutil.copy(ROOT / "topology.json", tmp_path)
     text = (tmp_path / file).read_text()

@@ -3,7 +3,6 @@
 import asyncio
 import json
 import logging
-import shutil
 from datetime import UTC, datetime, timedelta
 from itertools import islice
 from pathlib import Path
@@ -19,6 +18,7 @@ from local.host.listeners.retries import SPREAD, pauses
 from local.host.sections import Section
 from local.host.wire import RetryPolicy
 from shared.host_rules.host_json import effective_settings
+from tests.support.source_folders import copy_sources
 from tests.support.waiting import eventually
 
 from .event_hubs_stage import EVENTS_APP, Hubs, event, staged_events
@@ -26,7 +26,7 @@ from .event_hubs_stage import EVENTS_APP, Hubs, event, staged_events
 
 def app_with(folder: Path, **settings: Any) -> Path:
     """The sample app with another section extensions.eventHubs."""
-    shutil.copytree(EVENTS_APP, folder, ignore=shutil.ignore_patterns("__pycache__"))
+    copy_sources(EVENTS_APP, folder)
     (folder / "host.json").write_text(json.dumps({"version": "2.0", "extensions": {"eventHubs": settings}}))
     return folder
 
