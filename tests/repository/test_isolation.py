@@ -1,7 +1,8 @@
-"""Checks that a command in the test's process starts afresh and leaves nothing behind, and so does a nested pytest."""
+"""Checks that a test, a command in its process and a nested pytest cannot disturb other tests."""
 
 import logging
 import os
+import re
 import subprocess
 import sys
 from concurrent.futures import ThreadPoolExecutor
@@ -11,8 +12,11 @@ from types import ModuleType
 import pytest
 
 from shared.idempotency.diagnostics.mistakes import warn_once
+from tests.support.selection import is_library_test
+from tests.support.source_folders import copy_sources
 from tests.support.terminal import run_in
 
+ROOT = Path(__file__).parents[2]
 APP = """
 import logging, os
 from shared.app import IdempotentApp
@@ -79,3 +83,76 @@ def test_a_nested_pytest_does_not_use_or_clean_the_machines_temporary_folder(tmp
     subprocess.run([sys.executable, "-m", "pytest"], cwd=tmp_path, env=environment, check=True)
 
     assert list(machine.iterdir()) == []
+
+
+CHANGES = {
+    "the environment variable LeftBehind": 'os.environ["LeftBehind"] = "yes"',
+    "the environment variable PATH": 'del os.environ["PATH"]',
+    "the working folder": 'os.chdir("/")',
+    "shared.transports.service_bus.PATIENCE": "service_bus.PATIENCE = 1",
+    "the level of the logger idempotency.new": 'logging.getLogger("idempotency.new").setLevel("DEBUG")',
+    "`disabled` of the logger idempotency": 'logging.getLogger("idempotency").disabled = True',
+    "the log record factory": "logging.setLogRecordFactory(lambda *args: logging.LogRecord(*args))",
+}
+CHANGING_TESTS = """
+import logging, os, pytest
+from shared.transports import service_bus
+
+def state():
+    logs = logging.getLogger("idempotency").disabled, logging.getLogger("idempotency.new").level
+    variables = os.getenv("LeftBehind"), os.getenv("PATH")
+    return variables, os.getcwd(), service_bus.PATIENCE, logs, logging.getLogRecordFactory()
+
+BEFORE = state()
+
+@pytest.mark.parametrize("change", {changes})
+def test_changes(change):
+    exec(change)
+
+def test_finds_everything_restored():
+    assert state() == BEFORE
+
+def test_uses_monkeypatch(monkeypatch):
+    monkeypatch.setenv("LeftBehind", "yes")
+    monkeypatch.setattr(service_bus, "PATIENCE", 1)
+    monkeypatch.chdir("/")
+
+@pytest.fixture(scope="module")
+def shared_fixture():
+    os.environ["OfTheFile"] = "yes"
+
+def test_uses_a_shared_fixture(shared_fixture):
+    pass
+"""
+
+
+def test_a_test_that_leaves_the_process_changed_fails_and_the_next_one_is_unaffected(tmp_path):
+    (tmp_path / "conftest.py").write_text("from tests.conftest import *\ndel pytest_xdist_make_scheduler")
+    (tmp_path / "tests/app").mkdir(parents=True)
+    (tmp_path / "tests/app/test_changing.py").write_text(CHANGING_TESTS.format(changes=list(CHANGES.values())))
+    (tmp_path / "tests/test_of_the_owner.py").write_text("import os\ndef test_is_not_checked(): os.chdir('/')")
+
+    environment = os.environ | {"PYTHONPATH": str(ROOT), "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
+    command = [sys.executable, "-m", "pytest", "-q", "-rN"]
+    output = subprocess.run(command, cwd=tmp_path, env=environment, capture_output=True, text=True).stdout  # noqa: S603
+
+    reported = re.findall(r"This changed (.*) for all later tests", output)
+    assert reported == [*CHANGES, "the environment variable OfTheFile"], output
+    assert f"{len(CHANGES) + 4} passed, {len(reported)} errors" in output
+
+
+def test_a_copy_of_a_source_folder_has_no_caches(tmp_path):
+    for name in ("hooks/check.py", "hooks/__pycache__/check.pyc.1234", ".mypy_cache/data", ".azure/settings"):
+        (tmp_path / "sources" / name).parent.mkdir(parents=True, exist_ok=True)
+        (tmp_path / "sources" / name).touch()
+
+    copy = copy_sources(tmp_path / "sources", tmp_path / "copy", without=[".azure"])
+
+    assert sorted(copy.rglob("*")) == [copy / "hooks", copy / "hooks/check.py"]
+
+
+def test_no_test_copies_a_folder_without_that_helper():
+    files = [file for file in ROOT.glob("tests/**/*.py") if "releases" not in file.parts]
+    library_tests = [file for file in files if is_library_test(file.relative_to(ROOT).as_posix())]
+    copying = [file.name for file in library_tests if re.search(r"\bcopytree\(", file.read_text())]
+    assert copying == []

@@ -7,6 +7,18 @@ from pathlib import Path
 LIST = Path(__file__).parents[1] / "slow.txt"
 
 
+def is_library_test(nodeid):
+    """Tell the library's tests from those of a clone's owner, as the Makefile does."""
+    return nodeid.startswith(_library_folders())
+
+
+@cache
+def _library_folders():
+    makefile = (LIST.parents[1] / "Makefile").read_text("utf-8")
+    names = re.search(r"LIBRARY_TESTS := \$\(addprefix tests/,([^)]*)", makefile)[1]
+    return tuple(f"tests/{name}/" for name in re.findall(r"\w+", names))
+
+
 @cache
 def entries():
     """Return the part of each folder, file, function or case in the list."""
