@@ -5,6 +5,7 @@ import time
 import uuid
 from collections.abc import Iterator
 from contextlib import contextmanager
+from urllib.parse import unquote
 
 from aiohttp import web
 
@@ -48,7 +49,9 @@ class Gateway:
         *,
         replica: Replica,
         token_kb: int,
+        routing_gateway: bool,
     ) -> None:
+        self._routing_gateway = routing_gateway
         self._token_kb = token_kb
         self._replica = replica
         self._store = store
@@ -68,6 +71,8 @@ class Gateway:
         status: int | None = None
         substatus, answered, body = 0, True, ""
         try:
+            if self._routing_gateway:
+                _read_id_as_routing_gateway(exchange)
             auth.verify(self._key, exchange.method, exchange.resource, exchange.segments, exchange.headers)
             fault = exchange.fault = self._faults.take(summary)
             await self._strike(fault, When.BEFORE, summary)
@@ -172,6 +177,18 @@ class Gateway:
             raise CosmosError(400, "The container's resource id is not the intended one.", COLLECTION_RID_MISMATCH)
         exchange.stamp(container)
         return container
+
+
+def _read_id_as_routing_gateway(exchange: Exchange) -> None:
+    """Decode a document's id a second time and drop its trailing spaces, after which its signature no longer matches.
+
+    Microsoft's SDK tests expect that of the older gateway, such as `CosmosItemIdEncodingTest` for Java.
+    """
+    match exchange.segments:
+        case ["dbs", _, "colls", _, "docs", id]:
+            if any(character in id for character in "\t\r\n"):
+                raise bad_request("The request URL is invalid.")
+            exchange.segments[-1] = unquote(id).rstrip(" ")
 
 
 def _error_body(exchange: Exchange, refusal: CosmosError) -> str:

@@ -110,17 +110,32 @@ def azure(pytestconfig: pytest.Config) -> AzureServices | None:
     return pytestconfig.stash.get(AZURE, None)
 
 
-@pytest_asyncio.fixture(scope="package", loop_scope="package")
-async def database(azure: AzureServices | None) -> AsyncIterator[Database]:
+@asynccontextmanager
+async def open_database(azure: AzureServices | None, *, routing_gateway: bool) -> AsyncIterator[Database]:
     async with AsyncExitStack() as exits:
         if azure:
             server, place = None, azure.cosmos
         else:
-            server = await exits.enter_async_context(Cosmos.serving(topology=SHOP_TOPOLOGY))
+            serving = Cosmos.serving(topology=SHOP_TOPOLOGY, routing_gateway=routing_gateway)
+            server = await exits.enter_async_context(serving)
             place = Place(Account.from_connection_string(server.connection_string), "retail")
         client = await exits.enter_async_context(open_client(place.connection))
         container = await open_container(client, place.name, "orders", partition_key_path="/orderId")
         yield Database(server, client, container)
+
+
+@pytest_asyncio.fixture(scope="package", loop_scope="package")
+async def database(azure: AzureServices | None) -> AsyncIterator[Database]:
+    """The stand-in acts as the older of Azure's two gateways, which misreads some ids in a URL."""
+    async with open_database(azure, routing_gateway=True) as opened:
+        yield opened
+
+
+@pytest_asyncio.fixture(scope="package", loop_scope="package")
+async def newer_gateway() -> AsyncIterator[Database]:
+    """A second stand-in, which acts as Azure's newer gateway."""
+    async with open_database(None, routing_gateway=False) as opened:
+        yield opened
 
 
 @pytest.fixture

@@ -1,10 +1,12 @@
 """Tests that a consumer's shared commits and unusual document ids work on every store."""
 
 import asyncio
+from uuid import uuid4
 
 import pytest
+from azure.cosmos.exceptions import CosmosHttpResponseError
 
-from shared.idempotency import Duplicate, EntityAsMarker, Processed
+from shared.idempotency import Create, Duplicate, EntityAsMarker, Processed
 from shared.idempotency.processing import group_sizes, turns
 from tests.support.counter import Bench, delivery, many
 
@@ -39,13 +41,42 @@ async def test_concurrent_messages_for_one_key_share_commits(subject, monkeypatc
     assert len(subject.events) <= 0.5 * 320
 
 
+MISREAD_BY_THE_OLDER_GATEWAY = ["March%20invoice.pdf", "2027%2F001", "space ", "a\tb", "two\nlines", "a\rb"]
+IDS_FOR_A_QUERY = [".", "..", "100%", *MISREAD_BY_THE_OLDER_GATEWAY]
+IDS_FOR_A_POINT_READ = ["...", " a b", "é😀", "a+b=c&d;e:f@g"]
+
+
+async def count_twice(store, partition, id):
+    consumer = Bench(handler=count).consumer(store=store)
+    messages = [delivery({"id": id}, message_id=message_id, account=partition) for message_id in ("m1", "m2")]
+    return [await consumer.consume(message, patience=0) for message in messages]
+
+
 @assumes.documents
-@pytest.mark.parametrize("id", [".", "..", "...", "two\nlines"])
+@pytest.mark.parametrize("id", IDS_FOR_A_QUERY + IDS_FOR_A_POINT_READ)
 async def test_an_id_that_is_special_in_a_url_does_not_look_like_an_outage(subject, id):
-    consumer = Bench(handler=count).consumer(store=subject.store)
-    for total in (1, 2):
-        message = delivery({"id": id}, message_id=f"m{total}", account=subject.partition)
-        assert await consumer.consume(message, patience=0) == Processed(total)
+    assert await count_twice(subject.store, subject.partition, id) == [Processed(1), Processed(2)]
+
+
+@pytest.mark.parametrize("id", IDS_FOR_A_QUERY + IDS_FOR_A_POINT_READ)
+async def test_the_newer_gateway_reads_those_ids_too_and_only_some_cost_a_query(newer_gateway, id):
+    partition = uuid4().hex
+    assert await count_twice(newer_gateway.store(), partition, id) == [Processed(1), Processed(2)]
+
+    reads = [entry.operation for entry in newer_gateway.requests(partition) if entry.operation in ("Read", "Query")]
+    assert reads == ["Query" if id in IDS_FOR_A_QUERY else "Read"] * 2
+
+
+@pytest.mark.parametrize("id", MISREAD_BY_THE_OLDER_GATEWAY)
+async def test_only_the_newer_gateway_answers_a_point_read_of_such_an_id(database, newer_gateway, id):
+    partition = uuid4().hex
+    for account in (database, newer_gateway):
+        await account.store().commit(partition, [Create(id, {})])
+
+    assert (await newer_gateway.container.read_item(id, partition))["id"] == id
+    with pytest.raises(CosmosHttpResponseError) as refusal:
+        await database.container.read_item(id, partition)
+    assert refusal.value.status_code == (401 if id.isprintable() else 400)
 
 
 @assumes.duplicate_markers

@@ -105,7 +105,7 @@ async def hotel(azurite, tmp_path, request):
             await tables.delete_table(table.name)
         for table_name in declarations.tables:
             await tables.create_table(table_name)
-    async with ServiceBus.serving(topology) as bus, Cosmos.serving(topology=topology) as cosmos:
+    async with ServiceBus.serving(topology) as bus, Cosmos.serving(topology=topology, routing_gateway=True) as cosmos:
         settings = {
             "ServiceBusConnection": bus.connection_string,
             "CosmosConnection": cosmos.connection_string,
