@@ -315,6 +315,11 @@ class Program:
     def strictly_versioned(self, version):
         return self.consumer("strict", versions=lib.Versions(lambda _: version, strict=True))
 
+    def strictly_ordered(self, version):
+        """Build a consumer whose sessions wait for an early version only until its second delivery."""
+        versions = lib.Versions(lambda _: version, strict=True)
+        return self.consumer("strict-line", versions=versions, line=lib.Line(2), clock=Clock())
+
     def ordered(self, handler=nothing, name="line"):
         return self.consumer(name, handler, line=lib.Line(10))
 

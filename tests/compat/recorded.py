@@ -17,6 +17,7 @@ RELEASES = (
     "5b8ac02e",
     "52c8d261",
     "7b3fb5a3",
+    "73e93e38",
 )
 HERE = Path(__file__).parent
 ROOT = HERE.parents[1]

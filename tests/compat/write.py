@@ -47,6 +47,7 @@ SINCE_0_8 = Path("shared/app/invocation_id.py").is_file()
 SINCE_0_9 = Path("shared/relay/fan_out.py").is_file()
 SINCE_0_10 = Path("shared/operations/environment/cosmos_throttling.py").is_file()
 SINCE_0_11 = Path("shared/idempotency/ordering/session_documents.py").is_file()
+SINCE_0_12 = Path("shared/idempotency/ordering/early_versions.py").is_file()
 REPLAY = """
 import runpy, sys
 from contextlib import suppress
@@ -90,6 +91,8 @@ async def write(folder):
             notes["replacesUnnamed"] = await write_blocked_sessions(program)
         if SINCE_0_8:
             notes["replacesShared"] = await write_shared_ids()
+        if SINCE_0_12:
+            notes["onceCopy"] = await write_stopped_keys()
         (folder / "sent.json").write_text(json.dumps(notes, indent=1))
         await write_documents(program)
     if has_decorators:
@@ -102,6 +105,8 @@ async def write(folder):
         await write_strict_counter(program)
         await write_audit_partitions(app)
         await write_given_up_outbox_message()
+    if SINCE_0_12:
+        await write_early_version(program)
     if SINCE_0_3:
         await write_added_fields(program)
         await write_failures(program)
@@ -465,6 +470,47 @@ async def write_given_up_outbox_message():
         [(_, refused)] = await runtime.relays["parcels"].store.unsent(START, START + timedelta(days=1))
         name = refused.id.removeprefix(outbox.OUTBOX_PREFIX)
         await outbox.give_up(services, name, Audit(services, "operator", "the parcel was cancelled"))
+
+
+async def write_early_version(program):
+    """Block a session with version 4, which has waited in vain for versions 2 and 3."""
+    assert word(await deliver(program.strictly_ordered(1), "v1")) == "Processed"
+    assert word(await deliver(program.strictly_ordered(4), "v4", attempt=2)) == "Failed"
+
+
+async def write_stopped_keys():
+    """Stop three keys, which parks their messages, and free two. Return the copy that the commands make of the last."""
+    from stopping_app import create_app, request
+
+    from shared.operations.environment.services import Services
+    from shared.operations.environment.target import Target
+    from shared.operations.failed_messages import once_keys, once_resubmission
+    from shared.operations.failed_messages.edits import Edit
+    from shared.operations.failed_messages.model import Selection
+    from shared.operations.failed_messages.parked import ParkedEvents
+
+    app, refund = create_app(crashes=True)
+    for id in ("stopped", "freed", "resubmitted"):
+        with patch.object(lib.SystemClock, "now", return_value=START), suppress(asyncio.CancelledError):
+            await refund(request(id))
+        with patch.object(lib.SystemClock, "now", return_value=START + timedelta(hours=1)):
+            assert await refund(request(id)) is None
+
+    services = Services.of(app, Target("release", os.environ))
+    try:
+        keys = once_keys.keys_of(services, "refund")
+        source = ParkedEvents(services)
+        parked = await source.find(Selection(consumer="refund"))
+        (batch,) = [batch async for batch in source.open(parked, lock=False)]
+        messages = {message.failed.message_id: message for message in batch}
+
+        for id in ("refund/freed", "refund/resubmitted"):
+            document, marker = await keys.read(once_keys.key_of(messages[id]))
+            await keys.resolve(marker, document.etag, None)
+        copy, _ = await once_resubmission.copy_of(services, messages["refund/resubmitted"], Edit())
+    finally:
+        await services.close()
+    return {"messageId": copy.message_id, "properties": copy.properties}
 
 
 def write_journal(folder):
