@@ -1,5 +1,6 @@
 """Tests the commands and the console on sessions that share a partition, with the real SDKs."""
 
+import asyncio
 import html
 import json
 
@@ -7,13 +8,17 @@ import pytest
 from azure.servicebus import ServiceBusMessage
 
 from shared.idempotency import Processed
+from shared.idempotency.ordering import session_gaps
 from shared.idempotency.ordering.backlog import Address
+from shared.operations.stuck_work.sessions import blocked
 from shared.operations.stuck_work.sessions import repair as session_repair
 from shared.operations.stuck_work.sessions.letters import SessionLetters
+from shared.operations.stuck_work.sessions.results import Results
 from tests.support.console import console, value_of  # noqa: F401
 from tests.support.hotel import booking
 from tests.support.hotel_sessions import STORES, fix, working
 from tests.support.terminal import WHY, choices, with_reason
+from tests.support.waiting import eventually
 
 APP = "tests.operations.stores_app:app"
 QUEUE, PARTITION = "table-stays", "table-stays:1"
@@ -221,7 +226,8 @@ async def test_a_list_of_0_10_that_mixes_sessions_is_repaired_with_one_copy_of_e
     assert list(filter(None, sent_together)) == [{"a"}, {"b"}, {"c"}]
 
 
-async def test_a_repair_stops_after_a_few_copies_beside_0_10_and_succeeds_after_the_deployment(hotel):
+async def stop_beside_0_10(hotel):
+    """Repair a session while 0.10.0 runs, which repeats its entries in the partition's list. Return the next repair."""
     await block(hotel, "a")
     await fix(hotel)
     [result] = (await repair(hotel, PARTITION, sessions="a", is_old=True))["results"]
@@ -230,11 +236,44 @@ async def test_a_repair_stops_after_a_few_copies_beside_0_10_and_succeeds_after_
 
     again, unblocking = (step["arguments"] for step in choices(result["next_step"]))
     assert unblocking[:2] == ["sessions", "unblock"]
+    return with_reason(again)
+
+
+async def test_a_repair_stops_after_a_few_copies_beside_0_10_and_succeeds_after_the_deployment(hotel, monkeypatch):
+    async def add_after_the_app(results, address, result, add=Results.add):
+        async def has_no_repeats():
+            return not await blocked.current_list(results._services, address.of_partition)
+
+        await eventually(has_no_repeats, seconds=120)
+        await add(results, address, result)
+
+    again = await stop_beside_0_10(hotel)
+    monkeypatch.setattr(Results, "add", add_after_the_app)
+
     async with working(hotel, sessions=["a"]):
-        [result] = (await hotel.cli(*with_reason(again), "--json")).json["results"]
-        if result["next_step"]:  # The older instance has had time to put a copy in the partition's own list.
-            assert result["problem"] == "Those block its whole partition."
-            await hotel.cli.json(*with_reason(result["next_step"]["arguments"]))
+        [result] = (await hotel.cli.json(*again))["results"]
+
+    assert (result["problem"], result["next_step"]) == ("", None)
+    assert (await hotel.nights("1"), hotel.counts(QUEUE)) == (2, (0, 0))
+
+
+async def test_a_repair_that_ends_before_the_app_has_removed_a_repeat_prints_one_more(hotel, monkeypatch):
+    has_ended = asyncio.Event()
+
+    async def remove_the_last_late(documents, remove=session_gaps._remove_repeats, **entries):
+        if not documents.own.is_blocked:
+            await has_ended.wait()
+        await remove(documents, **entries)
+
+    again = await stop_beside_0_10(hotel)
+    monkeypatch.setattr(session_gaps, "_remove_repeats", remove_the_last_late)
+
+    async with working(hotel, sessions=["a"]):
+        [result] = (await hotel.cli.json(*again, code=1))["results"]
+        has_ended.set()
+        assert result["problem"] == "Those block its whole partition."
+        await hotel.cli.json(*with_reason(result["next_step"]["arguments"]))
+
     assert (await hotel.nights("1"), hotel.counts(QUEUE)) == (2, (0, 0))
 
 
