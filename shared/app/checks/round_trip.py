@@ -1,7 +1,7 @@
 """Reports a stored or published model that does not come back equal through the same model.
 
 Most faults show in the class's schema, which is inspected once. Values are examined only where the schema leaves their
-type open, and a field is read back at most once for each combination of types that it holds.
+type open. Once a field has come back equal, it is not read back again for the same combination of types.
 """
 
 import json
@@ -59,7 +59,7 @@ class _Check:
         self._root: Class | None = None
         self._is_open = False
         self._nested: set[type] = set()
-        self._confirmed: dict[tuple[Field, frozenset[type], bool], dict[str, Fault]] = {}
+        self._clean: set[tuple[Field, frozenset[type], bool]] = set()
         if not is_dumped and getattr(cls, "model_dump", BaseModel.model_dump) is not BaseModel.model_dump:
             return  # An overridden `model_dump` is a custom serializer.
         try:
@@ -83,9 +83,14 @@ class _Check:
                     found |= _faults_of_undeclared(part, field)
             if field.suspects:
                 key = (field, frozenset(map(type, parts)), _hides_faults(field, value, parts))
-                if key not in self._confirmed:
-                    self._confirmed[key] = self._read_back(model, self._root, field)
-                found |= self._confirmed[key]
+                if key in self._clean:
+                    continue
+
+                # A fault is not cached, because it may be this value's alone, such as midnight in `date | datetime`.
+                if confirmed := self._read_back(model, self._root, field):
+                    found |= confirmed
+                else:
+                    self._clean.add(key)
         return found
 
     def _read_back(self, model: object, root: Class, field: Field) -> dict[str, Fault]:

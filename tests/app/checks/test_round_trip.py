@@ -438,6 +438,16 @@ def test_a_class_is_read_back_only_if_its_schema_leaves_a_doubt_and_then_only_on
         assert len(validated) == expected
 
 
+def test_a_value_that_does_not_come_back_does_not_condemn_later_values_of_its_type():
+    cls = create_model("Visit", at=(date | datetime, ...))
+    midnight = cls(at=datetime(2026, 1, 31, 0))
+    morning = cls(at=datetime(2026, 1, 31, 9))
+
+    assert [reported(midnight), reported(midnight)] == [{"Visit.at"}] * 2
+    assert reported(morning) == set()
+    assert reported(midnight) == set(), "a worker that has accepted the type goes on accepting it"
+
+
 def test_a_result_is_reported_only_for_what_is_not_written():
     assert [problem.split()[0] for problem in problems_of(Hidden(), is_read_back=False)] == ["Login.pin"]
 
