@@ -2,7 +2,6 @@
 
 import dataclasses
 import typing
-import weakref
 from collections.abc import Callable, Mapping, Sequence
 from ipaddress import IPv4Address, IPv4Network, IPv6Address, IPv6Network
 from pathlib import PurePath
@@ -25,7 +24,6 @@ class _Parsed:
     fields: dict[str, object]
     unused: list[object]
     """Holds the parsed message until it is passed to a handler, and is empty afterwards."""
-    delivery: weakref.ref[Delivery]
 
 
 class MessageReader:
@@ -34,7 +32,6 @@ class MessageReader:
     def __init__(self, parse: Callable[[Delivery], Any]) -> None:
         self._parse = parse
         self._paths: dict[str, Callable[[bytes], Any] | None] = {}
-        self._parsed: dict[int, _Parsed] = {}
 
     def field(self, path: str, parse_body: Callable[[bytes], Any] | None = None) -> Callable[[Delivery], object]:
         """Return a function that reads a field by its dotted path. A missing field reads as None.
@@ -63,16 +60,21 @@ class MessageReader:
         return None if self._read(copy).fields == self._read(delivery).fields else copy
 
     def _read(self, delivery: Delivery) -> _Parsed:
-        if (parsed := self._parsed.get(id(delivery))) is not None:
+        if (parsed := _parsed_from(delivery).get(self)) is not None:
             return parsed
         message = self._parse(delivery)
         fields = {path: _value(own(delivery.body) if own else message, path) for path, own in self._paths.items()}
         return self._remember(delivery, fields, [message])
 
     def _remember(self, delivery: Delivery, fields: dict[str, object], unused: list[object]) -> _Parsed:
-        key = id(delivery)
-        self._parsed[key] = _Parsed(fields, unused, weakref.ref(delivery, lambda _: self._parsed.pop(key, None)))
-        return self._parsed[key]
+        """Keep the result in the delivery itself, which the readers of several handlers may share."""
+        parsed = _Parsed(fields, unused)
+        object.__setattr__(delivery, "_parsed", _parsed_from(delivery) | {self: parsed})
+        return parsed
+
+
+def _parsed_from(delivery: Delivery) -> dict[MessageReader, _Parsed]:
+    return getattr(delivery, "_parsed", {})
 
 
 def _value(message: object, path: str) -> object:

@@ -40,8 +40,17 @@ class Attributes(Mapping[str, str]):
 NO_ATTRIBUTES = Attributes()
 
 
+class _KeepsParsed:
+    """Gives a delivery a slot for what the app has parsed from it. As it is no field, a copy starts without it.
+
+    A parsed message can hold its delivery, so a cache outside the delivery would keep both alive for ever.
+    """
+
+    __slots__ = ("_parsed",)
+
+
 @dataclass(frozen=True, slots=True, weakref_slot=True, kw_only=True)
-class Delivery:
+class Delivery(_KeepsParsed):
     """One delivery of a message, independent of the transport. Handlers find it at `work.delivery`."""
 
     source: str

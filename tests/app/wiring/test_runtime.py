@@ -116,6 +116,22 @@ async def test_each_body_is_parsed_once_and_then_released(app, required_options,
     assert [message() for message in parsed] == [None] * 2 * batch
 
 
+async def test_a_duplicate_is_released_although_its_parsed_message_is_its_delivery(app, required_options):
+    @app.on_queue("q", **required_options | {"partition": "source"})
+    async def take(message: Delivery, work): ...
+
+    consumer = Runtime(app, {}, MEMORY).consumers["q"].consumer
+    await consumer.consume(delivery())
+    duplicate = delivery()
+    assert isinstance(await consumer.consume(duplicate), Duplicate)
+
+    released = weakref.ref(duplicate)
+    del duplicate
+    await asyncio.sleep(0)
+    gc.collect()
+    assert released() is None
+
+
 async def test_a_handler_that_runs_again_gets_an_unmodified_message(app, required_options):
     @app.on_queue("q", **required_options)
     async def double(message: Deposit, work):
