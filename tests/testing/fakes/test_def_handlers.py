@@ -238,6 +238,23 @@ async def test_a_def_look_up_runs_in_a_thread_and_only_under_a_def_handler(is_as
         assert await harness.send("q", BODY) == Processed(["u", False])
 
 
+async def test_virtual_time_stands_still_during_a_look_up_of_the_second_def_handler():
+    async def lost(key):
+        raise TransientFailure("The response was lost.")
+
+    def look_up(key):
+        time.sleep(0.05)
+        return Done("receipt")
+
+    def pay(message: dict, work):
+        return work.effect("call", lost)
+
+    app = app_for(count, subject="Counted")
+    effects = [Effect(name="call", look_up=look_up)]
+    harness = harness_for(pay, app, {"real_effects": True}, subject="Paid", effects=effects)
+    assert await harness.send("q", BODY, subject="Paid") == Processed("receipt")
+
+
 async def test_threads_that_the_handler_starts_share_its_unit_of_work_until_it_returns():
     kept = []
 
