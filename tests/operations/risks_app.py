@@ -36,6 +36,8 @@ app.on_queue("counted", function_name="counted", versions=VERSIONS, **OPTIONS)(b
 app.on_queue("serial", function_name="serial", sessions=True, versions=VERSIONS, **OPTIONS)(book)
 app.on_queue("gapless", function_name="gapless", sessions=True, versions=STRICT_VERSIONS, **OPTIONS)(book)
 app.on_queue("typed", function_name="typed", sessions=True, subject="Booked", ignore="Ping", **OPTIONS)(book)
+app.on_queue("mixed", sessions=True, subject="Booked", versions=STRICT_VERSIONS, **OPTIONS)(book)
+app.on_queue("mixed", subject="Noted", **OPTIONS)(book)
 app.on_event_hub("doors", name="doors", function_name="doors", **OPTIONS)(book)
 app.on_webhook("portal", function_name="portal", **OPTIONS)(book)
 app.on_webhook("rates", function_name="rates", versions=VERSIONS, **OPTIONS)(book)

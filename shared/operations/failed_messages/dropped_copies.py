@@ -41,13 +41,12 @@ def risk_from_rules(topology: Topology, declared: Declared, copy: Copy) -> str:
     return f"The copy differs in {names}, which the subscription's rules read, so Service Bus may drop it. {KEPT}"
 
 
-def note_versions(declared: Declared | None, gaps: Gaps) -> None:
-    """Note that a consumer with `versions=` may drop a copy as stale.
+def note_versions(declared: Declared, gaps: Gaps) -> None:
+    """Note that a copy whose handler has `versions=` may be dropped as stale.
 
     This is no warning, because the app has asked for stale messages to be dropped.
     """
-    if declared and getattr(declared.consumer, "versions", None):
-        gaps.note(f"{declared.consumer.name} drops a copy as stale if it has already applied a newer version.")
+    gaps.note(f"{declared.consumer.name} drops a copy as stale if it has already applied a newer version.")
 
 
 async def check_successor(services: Services, successor: Declared, gaps: Gaps) -> None:

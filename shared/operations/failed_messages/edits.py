@@ -13,7 +13,7 @@ from ...transports.cloud_events import deliveries_in, in_binary
 from ...transports.event_format import PREFIXES
 from ...transports.resubmission import LEGACY
 from ..errors import InvalidRequest
-from .identification import deliveries_of, reads_of, trusts_original_id
+from .identification import deliveries_of, reads_of, trusts_original_id, with_handlers
 
 _MAX_DIFF_LINES = 5_000
 """The maximum number of lines to compare from each message body, because computing a diff takes quadratic time."""
@@ -92,7 +92,9 @@ def identity_options(declared: Declared, message: Delivery) -> tuple[str, ...]:
     consumer = declared.consumer
     if not isinstance(consumer, IdempotentConsumer):
         return ("--new-id", "ID")
-    return options_for(declared, message, consumer.identity)
+
+    _, handler = next(with_handlers(declared, message), (message, consumer))
+    return options_for(declared, message, handler.identity)
 
 
 def options_for(declared: Declared, message: Delivery, function: Callable[[Delivery], object]) -> tuple[str, ...]:

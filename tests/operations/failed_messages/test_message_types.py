@@ -8,7 +8,7 @@ import pytest
 from azure.servicebus import ServiceBusMessage
 from pydantic import BaseModel
 
-from shared.app import IdempotentApp
+from shared.app import Adapters, IdempotentApp, Runtime
 from shared.cli.invocation import Invocation
 from shared.cli.output import Output
 from shared.cli.send_results import show_results
@@ -22,10 +22,13 @@ from shared.idempotency import (
     Reason,
     Replace,
     UnitOfWork,
+    Versions,
 )
 from shared.idempotency.outbox.stored_messages import Unsent
 from shared.operations.dev.deliveries import DevDeliveries
 from shared.operations.failed_messages.identification import deliveries_of
+from shared.operations.failed_messages.remedies.content import remedy_for_content, remedy_for_version
+from shared.stores.memory import MemoryStore
 from shared.transports.parking import ParkedEvent, Position
 from tests.support.terminal import WHY, with_reason
 
@@ -155,6 +158,45 @@ BINARY = {f"cloudEvents:{name}": value for name, value in event("e1", "Pruned").
 async def test_the_advice_names_the_option_that_repairs_the_message(hotel, message, command):
     step = await malformed(hotel, **message)
     assert command_of(step.get("otherwise") or step) == command
+
+
+def beside_another_handler(**others):
+    """Return a consumer whose handler for `Watered` takes its id, partition and plain version from the body."""
+    app = IdempotentApp(database="greenhouse")
+    common = {"container": app.container("beds", partition_key="/bedId"), "partition": "bed_id"}
+    versions = Versions("revision", entity="bed_id")
+
+    async def handle(job: dict, work: UnitOfWork) -> None: ...
+
+    app.on_queue("jobs", subject="Planted", **common | {"identity": None} | others)(handle)
+    app.on_queue("jobs", subject="Watered", identity="job_id", versions=versions, **common)(handle)
+    return Runtime(app, {}, Adapters(store=lambda _: MemoryStore("/bedId"))).consumers["jobs"]
+
+
+def watering(**fields):
+    return Delivery(source="jobs", message_id="m", subject="Watered", body=json.dumps(fields).encode())
+
+
+@pytest.mark.parametrize(
+    ("reason", "message"),
+    [
+        (Reason.FINGERPRINT_MISMATCH, watering(bed_id="b1", job_id="j1")),
+        (Reason.NO_STABLE_KEY, watering(bed_id="b1")),
+        (Reason.NO_STABLE_KEY, watering(job_id="j1")),
+    ],
+    ids=["a reused id", "a missing id", "a missing partition"],
+)
+def test_the_advice_for_a_key_edits_only_what_the_messages_own_handler_reads(reason, message):
+    step = remedy_for_content(beside_another_handler(), reason, message, None)
+    assert step.arguments == ("resubmit", "--body", "FILE")
+
+
+@pytest.mark.parametrize("strict", [False, True])
+def test_the_advice_for_a_reused_version_ignores_another_handlers_versions(strict):
+    declared = beside_another_handler(versions=Versions(ApplicationProperty("Revision"), "seed_id", strict))
+
+    step = remedy_for_version(declared, watering(bed_id="b1", job_id="j1", revision=5))
+    assert step.arguments == ("resubmit", "--body", "FILE")
 
 
 async def test_a_message_without_its_type_header_is_discarded(hotel):

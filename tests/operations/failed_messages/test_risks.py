@@ -343,14 +343,26 @@ async def test_the_call_of_a_given_up_message_stays_listed_after_its_dead_letter
     assert await hotel.nights("1") == 0
 
 
-@pytest.mark.parametrize(("queue", "is_warned"), [("gapless", True), ("serial", False)])
-async def test_giving_up_a_strict_version_warns_that_later_ones_wait(hotel, queue, is_warned):
-    session = (await block(hotel, ServiceBusMessage(REFUSED, message_id="m"), queue=queue)).name
+@pytest.mark.parametrize(
+    ("queue", "subject", "is_warned"),
+    [("gapless", None, True), ("serial", None, False), ("mixed", "Booked", True), ("mixed", "Noted", False)],
+)
+async def test_giving_up_a_strict_version_warns_that_later_ones_wait(hotel, queue, subject, is_warned):
+    session = (await block(hotel, ServiceBusMessage(REFUSED, message_id="m", subject=subject), queue=queue)).name
     assert "strict versions" not in (await hotel.cli("sessions", "repair", session, "--dry-run")).out
 
     for options in (["--dry-run"], WHY):
         ran = await hotel.cli("sessions", "repair", session, "--without", "m", *options)
         assert (ran.code, "Warning: The consumer has strict versions" in ran.out) == (0, is_warned)
+
+
+@pytest.mark.parametrize(("subject", "is_noted"), [("Booked", True), ("Noted", False)])
+async def test_a_copy_may_be_stale_only_if_its_own_handler_has_versions(hotel, subject, is_noted):
+    session = (await block(hotel, ServiceBusMessage(REFUSED, message_id="m", subject=subject), queue="mixed")).name
+
+    for command in (["sessions", "repair", session], ["dead-letters", "resubmit", "--all"]):
+        ran = await hotel.cli(*command, "--dry-run")
+        assert (ran.code, "drops a copy as stale" in ran.out) == (0, is_noted)
 
 
 async def test_a_warning_is_not_lost_among_many_results(hotel, monkeypatch):

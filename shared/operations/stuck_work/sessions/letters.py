@@ -18,7 +18,7 @@ from ...environment.services import Services
 from ...errors import Gaps, gather
 from ...failed_messages.dead_letters import DeadLetters, Feed
 from ...failed_messages.dropped_copies import KEPT
-from ...failed_messages.identification import deliveries_of, is_ignored
+from ...failed_messages.identification import deliveries_of, is_ignored, versions_of
 from ...failed_messages.lock_errors import NotOpened
 from ...failed_messages.model import RESUBMITTED, FailedMessage, OpenMessage
 from ...failed_messages.prediction import Advice, Prediction, predict
@@ -59,6 +59,7 @@ class SessionLetters:
         """Without `audit`, nothing is sent or removed."""
         self.source = source
         self.sent: dict[str, FailedMessage] = {}
+        self.has_sent_versions = False
         self._services = services
         self._declared = services.consumers[feed.consumer]
         self._feed = feed
@@ -84,6 +85,12 @@ class SessionLetters:
 
     def with_missing_versions(self, session: BlockedSession, entries: Sequence[Entry]) -> list[Entry]:
         return self._index.with_missing_versions(session.address, entries)
+
+    async def may_be_strict(self, session: BlockedSession, entry: Entry) -> bool:
+        """Whether an awaited message's handler has strict versions, or is unknown for lack of a dead letter."""
+        opened = await self._feed.peek(self.copies(session, entry))
+        found = [versions_of(self._declared, letter.delivery) for letter in opened.values()]
+        return not found or any(versions and versions.strict for versions in found)
 
     async def send(self, session: BlockedSession, entries: Sequence[Entry]) -> Obstacle | None:
         """Send a copy for each of `entries` that has none under way, up to the first obstacle."""
@@ -116,6 +123,7 @@ class SessionLetters:
         for copy in copies:
             self.sent[copy.name] = copy.original.failed
             self._send_numbers[copy.name] = len(self.sent)
+            self.has_sent_versions |= bool(versions_of(self._declared, copy.delivery))
         return obstacle
 
     async def _foresee(self, copy: Copy, predicted: Prediction) -> None:

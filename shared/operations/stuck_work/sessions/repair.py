@@ -95,8 +95,6 @@ class Repair:
             opened = [address for address in are_open if address.consumer == consumer]
             if not own and not opened:
                 continue
-            if self.without is not None and _has_strict_versions(declared):
-                self.gaps.warn(_SKIPS_A_STRICT_VERSION)
 
             results = Results(self.services, own, report)
             for address in opened:
@@ -134,6 +132,7 @@ class Repair:
             self.gaps.warn(caveat_for(self.services, declared.consumer.name))
         if letters.sent:
             note_other_readers(declared, self.gaps)
+        if letters.has_sent_versions:
             note_versions(declared, self.gaps)
         for warning in letters.warnings:
             self.gaps.warn(warning)
@@ -168,6 +167,10 @@ class Repair:
             self.progress(passed - min(waiting, len(entries)), total)
 
         if self.without is not None:
+            declared = self.services.consumers[session.owner]
+            if _has_strict_versions(declared) and await letters.may_be_strict(session, entries[0]):
+                self.gaps.warn(_SKIPS_A_STRICT_VERSION)
+
             # If its dead letter stayed, `status` would advise resubmitting it after its successors.
             batch = await letters.discard_first(session, self.gaps)
             if self.audit:
