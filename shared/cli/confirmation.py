@@ -25,19 +25,19 @@ def is_interactive(output: Output) -> bool:
     is_ci = os.environ.get("CI", "").lower() not in ("", "0", "false")
     if is_ci or output.as_json:
         return False
-    return _is_terminal(sys.stdin) and _is_terminal(sys.stdout)
+    return _is_terminal(sys.stdin) and _is_terminal(output.stream)
 
 
-def confirmed(question: str) -> bool:
+def confirmed(output: Output, question: str) -> bool:
     """Ask on the terminal. Anything but "y" or "yes" declines, and so does Ctrl-C."""
     with ExitStack() as opened:
         if threading.current_thread() is threading.main_thread():  # The event loop's handler would not end the read.
             opened.callback(signal.signal, signal.SIGINT, signal.signal(signal.SIGINT, signal.default_int_handler))
         try:
-            click.echo(f"{escaped(question)} [y/N] ", nl=False)
+            click.echo(f"{escaped(question)} [y/N] ", output.stream, nl=False)
             answer = sys.stdin.buffer.readline(_MAX_ANSWER)
         except KeyboardInterrupt:
-            click.echo()
+            click.echo(file=output.stream)
             return False
     return answer.strip().lower() in (b"y", b"yes")
 

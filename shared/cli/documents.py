@@ -1,6 +1,5 @@
 """The `documents` command lists and shows an app's business documents, and writes them to local services."""
 
-import sys
 from typing import BinaryIO
 
 import click
@@ -11,7 +10,7 @@ from ..operations.environment.cosmos_queries import MAX_RESULTS
 from ..operations.errors import Gaps
 from ..operations.steps import Step
 from .invocation import ExitCode
-from .operating import Operator, operator_command
+from .operating import Operator, json_command, operator_command
 
 _DEFAULT_LIMIT = 50
 
@@ -65,7 +64,7 @@ async def _list(operator: Operator, container: str, partition: str | None, body:
 @click.argument("container")
 @click.argument("partition")
 @click.argument("id")
-@operator_command
+@json_command
 async def _get(operator: Operator, container: str, partition: str, id: str) -> ExitCode:
     """Print one document as JSON. Exit code 1 if it does not exist."""
     services = operator.services
@@ -74,7 +73,7 @@ async def _get(operator: Operator, container: str, partition: str, id: str) -> E
     document = await documents.read_document(services, container, partition, documents.checked_id(id))
     if document:
         # PowerShell decodes a pipe with the console's code page, which leaves only ASCII intact.
-        is_windows_pipe = platforms.USES_POWERSHELL and not sys.stdout.isatty()
+        is_windows_pipe = platforms.USES_POWERSHELL and not operator.out.stream.isatty()
         operator.out.text(documents.as_text(document, ensure_ascii=is_windows_pipe))
     else:  # Standard output may be redirected to a file that is meant to hold the document.
         operator.out.note(f"No document {id!r} in {container}, partition {partition}. To see what is there, run:")

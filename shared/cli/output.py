@@ -26,7 +26,8 @@ class Output:
     """
 
     as_json: bool = False
-    _stream: TextIO = field(default_factory=lambda: sys.stdout)
+    stream: TextIO = field(default_factory=lambda: sys.stdout)
+    """The real standard output. While the app's code can run, `sys.stdout` may be standard error."""
     _printed_json: bool = False
     warnings: list[str] = field(default_factory=list)
     """Every JSON document has these, so that a script need not search the text of a result."""
@@ -44,7 +45,7 @@ class Output:
     def text(self, text: str) -> None:
         """Print text that may have several lines."""
         if not self.as_json:
-            click.echo(escaped(text.replace("\r\n", "\n"), keep="\n\t"), self._stream)
+            click.echo(escaped(text.replace("\r\n", "\n"), keep="\n\t"), self.stream)
 
     def note(self, text: str) -> None:
         """Print one line to standard error, even with --json."""
@@ -82,7 +83,7 @@ class Output:
         """
         if self.as_json and not self._printed_json:
             self._printed_json = True
-            click.echo(json.dumps({**document, "warnings": self.warnings}, default=plain, indent=2), self._stream)
+            click.echo(json.dumps({**document, "warnings": self.warnings}, default=plain, indent=2), self.stream)
 
     def error(self, message: str) -> None:
         """Print an error to standard error. With --json, also print it as JSON, unless JSON was already printed."""
@@ -97,9 +98,9 @@ class Output:
     def _width(self) -> int | None:
         if (width := os.environ.get(_COLUMNS, "")).isdecimal():
             return int(width)
-        if not self._stream.isatty():
+        if not self.stream.isatty():
             return None
         try:
-            return os.get_terminal_size(self._stream.fileno()).columns or _DEFAULT_WIDTH
+            return os.get_terminal_size(self.stream.fileno()).columns or _DEFAULT_WIDTH
         except OSError:
             return _DEFAULT_WIDTH

@@ -1,4 +1,4 @@
-"""Defines a test app whose `parse=` and `partition=` print, and ask a registry that can be slow or down."""
+"""Defines a test app whose functions print. Its `parse=` and `partition=` ask a registry that can be slow or down."""
 
 import asyncio
 import json
@@ -7,10 +7,14 @@ from collections import Counter
 from dataclasses import dataclass, field
 
 from shared.app import IdempotentApp
-from shared.idempotency import NoStableKey, TransientFailure
+from shared.idempotency import NoStableKey, TransientFailure, UnitOfWork
 from tests.support.hotel import COMMON, Booking, book
 
 FAST, SLOW, DOWN = "fast", "slow", "down"
+
+
+def _is_in_command():
+    return threading.current_thread() is not threading.main_thread()
 
 
 @dataclass
@@ -20,7 +24,7 @@ class Registry:
 
     def ask(self, delivery):
         """Block a command's event loop for a minute of its own time. The test's calls, on the main thread, are fast."""
-        if threading.current_thread() is not threading.main_thread():
+        if _is_in_command():
             print("Asking the registry.")  # noqa: T201
             self.calls[delivery.source] += 1
             if self.state != FAST:
@@ -46,11 +50,17 @@ def room_of(delivery):
     return room
 
 
+async def print_and_book(message: Booking, work: UnitOfWork) -> None:
+    if _is_in_command():
+        print("Booking the room.")  # noqa: T201
+    await book(message, work)
+
+
 app = IdempotentApp(database="hotel")
 app.queue("mail")
 OPTIONS = COMMON | {"container": app.container("rooms", partition_key="/room")}
 
-app.on_queue("bookings", function_name="bookings", parse=decode, **OPTIONS)(book)
+app.on_queue("bookings", function_name="bookings", parse=decode, **OPTIONS)(print_and_book)
 app.on_queue("stays", function_name="stays", parse=decode, sessions=True, **OPTIONS)(book)
 app.on_queue("agency", function_name="agency", **OPTIONS | {"partition": room_of})(book)
 app.on_webhook("portal", function_name="portal", **OPTIONS | {"partition": room_of})(book)

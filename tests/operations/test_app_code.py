@@ -38,7 +38,17 @@ from tests.support.terminal import WHY, run_in
 
 APP = "tests.operations.registry_app:app"
 ROOT = Path(__file__).parents[2]
-FUNCTION_APP = 'print("Importing the app.")\nfrom tests.operations.registry_app import app\n'
+FUNCTION_APP = """
+import logging, sys
+
+from tests.operations.registry_app import app
+
+print("Importing the app.")
+logger = logging.getLogger("idempotency")
+logger.addHandler(logging.StreamHandler(sys.stdout))
+logger.setLevel(logging.INFO)
+logger.info("Logging to standard output.")
+"""
 BLAME = re.compile("did not respond in time|is unavailable|no response|denied access")
 LEFT_OUT = "may be left out, because its code failed slowly"
 SPANS = "The filter selects messages of 4 partitions"
@@ -67,6 +77,9 @@ class Row:
     reads_failed_messages: bool = False
     lists_partitions: bool = False
     """Whether the command opens enough messages to give up their partitions, and must then say so."""
+    always_prints_json: bool = False
+    app_output: tuple[str, ...] = ()
+    """What the app prints or logs after its import."""
 
 
 def reading(prepare, line, *, lists_partitions=True):
@@ -80,7 +93,7 @@ ROWS = [
     reading(uncommitted, "status"),
     reading(dead_letter, "explain m"),
     Row(processed, "documents list rooms"),
-    Row(processed, "documents get rooms 1 total"),
+    Row(processed, "documents get rooms 1 total", always_prints_json=True),
     Row(processed, "documents put rooms document.json"),
     reading(dead_letter, "dead-letters list"),
     reading(dead_letter, "dead-letters show m"),
@@ -105,7 +118,12 @@ ROWS = [
     Row(given_up, "outbox discard {} --why Test"),
     reading(discarded, "audit list other"),
     reading(discarded, "audit show {}", lists_partitions=False),
-    Row(processed, "replay bookings messages.jsonl"),
+    Row(
+        processed,
+        "replay bookings messages.jsonl --why Test",
+        always_prints_json=True,
+        app_output=("Asking the registry.", "Booking the room.", "Replayed bookings"),
+    ),
     reading(dead_letter, "doctor", lists_partitions=False),
     Row(processed, "completion bash"),
 ]
@@ -136,11 +154,11 @@ async def command(hotel, tmp_path, monkeypatch):
     monkeypatch.setattr(trail, "export_to", lambda *_, **__: None)  # It would outlive the test.
     monkeypatch.setattr(app_code, "monotonic", lambda: asyncio.get_running_loop().time())
 
-    async def run(line, state):
+    async def run(line, state, options=("--json",)):
         registry.calls.clear()
         with monkeypatch.context() as patch:
             patch.setattr(registry, "state", state)
-            return await asyncio.to_thread(run_in, folder, "--json", *shlex.split(line), settings=settings)
+            return await asyncio.to_thread(run_in, folder, *options, *shlex.split(line), settings=settings)
 
     async with Monitor.serving(directory=tmp_path) as monitor:
         settings = hotel.cli.settings | {"APPLICATIONINSIGHTS_CONNECTION_STRING": monitor.connection_string}
@@ -173,6 +191,24 @@ async def test_a_command_prints_one_json_document_and_blames_no_service(hotel, c
     assert not BLAME.search(ran.out), ran.out
     assert ("Importing the app." in ran.err) == ("completion" not in row.line)
     assert (LEFT_OUT in ran.out) == (state == DOWN and row.lists_partitions)
+
+
+@pytest.mark.parametrize("row", [row for row in ROWS if row.always_prints_json], ids=lambda row: row.line)
+async def test_a_command_that_always_prints_json_prints_nothing_else(hotel, command, row):
+    await row.prepare(hotel)
+
+    ran = await command(row.line, FAST, options=())
+
+    assert ran.code == 0
+    assert isinstance(ran.json, dict)
+    for text in ("Importing the app.", "Logging to standard output.", *row.app_output):
+        assert text in ran.err
+
+
+async def test_a_command_that_prints_text_leaves_the_apps_output_in_it(command):
+    ran = await command("documents list rooms", FAST, options=())
+
+    assert ran.out.startswith("Importing the app.\nLogging to standard output.\n")
 
 
 async def test_status_does_not_blame_a_query_of_the_logs_that_outlasts_the_first_peek(hotel, command, monkeypatch):

@@ -391,7 +391,7 @@ async def test_a_person_is_asked_before_a_deleted_entity_is_created_again(incide
     questions = []
     monkeypatch.chdir(tmp_path)
     monkeypatch.setattr(Operator, "_can_be_asked", True)
-    monkeypatch.setattr(operating, "confirmed", lambda question: questions.append(question) or "anyway" not in question)
+    monkeypatch.setattr(operating, "confirmed", lambda _, text: questions.append(text) or "anyway" not in text)
     ran = await incident.hotel.cli(*command, *WHY)
     await incident.route.drain()
 
