@@ -30,6 +30,11 @@ class Scope:
     """The lock that a thread holds while it creates a dependency."""
     is_in_thread: bool = False
     """Whether the handler is a `def` function, which may wait for those locks."""
+    _current_stores: dict[str, "CurrentStore"] = field(default_factory=dict, init=False, repr=False, compare=False)
+
+    def current_store(self, name: str) -> "CurrentStore":
+        """Return a container's store. It is always the same object, because a repeated effect compares its values."""
+        return self._current_stores.setdefault(name, CurrentStore(name, self.stores[name]))
 
     def bind[**P, R](self, function: Callable[P, Awaitable[R]]) -> Callable[P, Awaitable[R]]:
         """Wrap an async function so that `handler_scope()` returns this scope, without tombstones, while it runs."""
@@ -67,6 +72,24 @@ class Scope:
                         return
 
         return bound
+
+
+class CurrentStore:
+    """The store that `Container.store` returns in a handler.
+
+    A dependency can keep it for later handlers. But a `def` handler's store blocks and serves only one message, so
+    every use looks for the running handler's store. Outside any handler, as in an executor's thread, it falls back on
+    the store of the handler that obtained it.
+    """
+
+    def __init__(self, name: str, original: SearchedStore) -> None:
+        self._name = name
+        self._original = original
+
+    def __getattr__(self, member: str) -> Any:
+        scope = handler_scope()
+        store = scope.stores.get(self._name, self._original) if scope else self._original
+        return getattr(store, member)
 
 
 _current: ContextVar[Scope | None] = ContextVar("idempotent_consumers.scope", default=None)

@@ -9,6 +9,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from dataclasses import replace
 from datetime import timedelta
+from functools import partial
 from types import SimpleNamespace
 
 import pytest
@@ -283,3 +284,79 @@ def test_the_pool_is_sized_to_the_hosts_concurrency(tmp_path, monkeypatch, trigg
     monkeypatch.setattr("os.cpu_count", lambda: 2)
     (tmp_path / "host.json").write_text(json.dumps({"version": "2.0"} | host))
     assert thread_count(trigger, {"FUNCTIONS_APPLICATION_DIRECTORY": str(tmp_path)}) == expected
+
+
+@pytest.mark.parametrize("first", ["def", "async"])
+@pytest.mark.parametrize("second", ["def", "async"])
+async def test_a_store_that_a_dependency_keeps_serves_each_handler_in_its_own_form(first, second):
+    app = IdempotentApp(database="bank")
+    box = app.container("box", partition_key="/owner")
+    blocklist = app.dependency(lambda: box.store)
+    options = {"container": box, "partition": "owner", "holding": Holding(seconds=0)}
+
+    @app.on_queue("def", **options)
+    def blocking(message: dict, work):
+        return "declined" if blocklist.value.read("a", "blocked") else "accepted"
+
+    @app.on_queue("async", **options)
+    async def awaiting(message: dict, work):
+        return "declined" if await blocklist.value.read("a", "blocked") else "accepted"
+
+    consumers = Runtime(app, {}, Adapters(store=lambda _: MemoryStore("owner"))).consumers
+    await consumers[first].consumer.consume(delivery("m1"), patience=0)
+    assert await consumers[second].consumer.consume(delivery("m2"), patience=0) == Processed("accepted")
+
+
+async def read_in_executor(store):
+    """An executor's thread does not inherit the handler's context."""
+    loop = asyncio.get_running_loop()
+    reading = await loop.run_in_executor(None, lambda: asyncio.run_coroutine_threadsafe(store.read("a", "x"), loop))
+    return await asyncio.wrap_future(reading)
+
+
+async def list_all(store):
+    return [document async for document in store.having("n", "1")]
+
+
+@pytest.mark.parametrize(
+    ("keep", "use"),
+    [
+        (lambda store: store, read_in_executor),
+        (lambda store: store, list_all),
+        (lambda store: store, lambda store: store.read_many("a", ["x"])),
+        (lambda store: store, lambda store: store.find("a", {"n": [1]}, limit=5000)),
+        (lambda store: store.read, lambda read: read("a", "x")),
+        (lambda store: asyncio.ensure_future(store.read("a", "x")), lambda task: task),
+    ],
+    ids=["an executor", "having", "read_many", "a filter that only handlers may use", "a bound method", "a task"],
+)
+async def test_async_handlers_can_use_a_kept_store_like_their_own(keep, use):
+    app = IdempotentApp(database="bank")
+    box = app.container("box", partition_key="/owner")
+    kept = app.dependency(lambda: keep(box.store))
+
+    async def handle(message: dict, work):
+        return "found" if await use(kept.value) else "absent"
+
+    consumer = consumer_of(handle, app)
+    assert [await consumer.consume(delivery(id), patience=0) for id in ("m1", "m2")] == [Processed("absent")] * 2
+
+
+async def test_a_handler_can_repeat_an_effect_that_captures_a_store():
+    app = IdempotentApp(database="bank")
+    box = app.container("box", partition_key="/owner")
+    failures = [TransientFailure("The provider is busy.")]
+
+    async def charge(store, key):
+        await store.read("a", "card")
+        if failures:
+            raise failures.pop()
+        return "charged"
+
+    async def handle(message: dict, work):
+        with suppress(TransientFailure):
+            await work.effect("charge", partial(charge, box.store))
+        return await work.effect("charge", partial(charge, box.store))
+
+    consumer = consumer_of(handle, app, effects=[Effect(name="charge", keys_honoured_for=timedelta(days=1))])
+    assert await consumer.consume(delivery(), patience=0) == Processed("charged")
