@@ -50,6 +50,12 @@ async def test_an_empty_meaning_turns_the_comparison_off_also_for_existing_marke
     assert isinstance(await consumer.consume(about("Cancelled")), Duplicate)
 
 
+async def test_another_subject_is_a_mismatch_although_only_the_first_handler_has_a_meaning(bench):
+    await bench.consumer(meaning=lambda _: ["EUR"]).consume(about("Paid"))
+    outcome = await bench.consumer().consume(about("Shipped"), patience=0)
+    assert outcome.reason is Reason.FINGERPRINT_MISMATCH
+
+
 @pytest.mark.parametrize("rule", [{"identity": lambda _: "order"}, {"fingerprint": lambda _: b""}])
 async def test_a_consumer_with_its_own_rule_for_copies_rejects_only_if_it_is_strict(bench, rule):
     consumer = bench.consumer(**rule)
