@@ -449,7 +449,45 @@ async def test_a_database_outage_parks_nothing(key, restart_every):
     assert (hub.parked, await hub.applied()) == ({}, [0, 1, 2])
 
 
-def charging(is_refused, seconds=lambda n: 0.1, **options):
+class LookAlikes(Hub):
+    """A hub whose events have no id, and the same body, key and time. Only their position and `differences` vary."""
+
+    def __init__(self, differences, error):
+        self._differences = differences
+        self._error = error
+        store = MemoryStore("key", clock=LoopClock())
+        super().__init__(lambda: consumer_of(self._handle, store=store, stream=True, identity=self._type_of))
+
+    def _event(self, n, attempt, sent):
+        event = replace(super()._event(0, attempt, sent), message_id=None, **self._differences[n])
+        position = {"SequenceNumber": n, "Offset": 100 * n, "OffsetString": str(100 * n)}
+        annotations = {"x-opt-sequence-number": n, "x-opt-offset": str(100 * n)}
+        return replace(event, system_properties={**event.system_properties, **position, **annotations})
+
+    def _type_of(self, event):
+        return {**event.properties, **event.attributes, **event.system_properties}["type"]
+
+    async def _handle(self, _message, work):
+        if self._type_of(work.delivery) == "bad":
+            raise self._error("price")
+
+
+@pytest.mark.parametrize("field", ["properties", "attributes", "system_properties"])
+@virtual_time
+async def test_a_healthy_twin_does_not_restart_the_time_of_a_failing_event(field):
+    hub = LookAlikes([{field: {"type": "good"}}, {field: {"type": "bad"}}], TransientFailure)
+    assert HOUR <= await hub.read([0, 1]) < HOUR + 120
+    assert list(hub.parked) == [1]
+
+
+@virtual_time
+async def test_the_copies_of_a_bad_event_in_one_batch_share_their_tries():
+    hub = LookAlikes([{"properties": {"type": "bad"}}] * 5, KeyError)
+    assert await hub.read(range(5)) < 2 * FULL_WAIT
+    assert list(hub.parked) == [0, 1, 2, 3, 4]
+
+
+def charging(is_refused, seconds=lambda n: 0.1, effect=lambda n: "charge", **options):
     """Return a hub whose handler makes one external call for each event."""
 
     async def handler(message, work):
@@ -459,10 +497,11 @@ def charging(is_refused, seconds=lambda n: 0.1, **options):
             if refused:
                 raise NotPerformed("The provider returned an error.", retry_after=30)
 
-        await work.effect("charge", charge)
+        await work.effect(effect(message["n"]), charge)
 
+    effects = [Effect(name="charge"), Effect(name="refund")]
     store = MemoryStore("key", clock=LoopClock())
-    return Hub(lambda: consumer_of(handler, store=store, stream=True, effects=[Effect(name="charge")]), **options)
+    return Hub(lambda: consumer_of(handler, store=store, stream=True, effects=effects), **options)
 
 
 @any_keys
@@ -534,3 +573,25 @@ async def test_a_provider_outage_parks_one_event_if_only_one_is_visible():
     for n in range(3):
         await hub.read([n])
     assert list(hub.parked) == [0]
+
+
+@virtual_time
+async def test_a_resubmitted_event_whose_call_fails_again_is_no_provider_outage():
+    hub = charging(lambda n: True)
+    await hub.read([0])
+    assert HOUR <= await hub.read([0]) < HOUR + 180
+
+
+@virtual_time
+async def test_the_failing_calls_of_different_effects_are_one_providers_outage():
+    hub = charging(lambda n: now() < 3 * HOUR, effect=lambda n: "refund" if n else "charge")
+    assert 3 * HOUR <= await hub.read([0, 1]) < inf
+    assert not hub.parked
+
+
+@virtual_time
+async def test_two_failing_refunds_are_no_outage_if_a_charge_has_succeeded_between_them():
+    hub = charging(lambda n: n != 1, effect=lambda n: "charge" if n == 1 else "refund")
+    await hub.read([0])
+    await hub.read([1])
+    assert HOUR <= await hub.read([2]) < HOUR + 180

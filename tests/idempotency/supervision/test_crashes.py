@@ -14,6 +14,7 @@ from shared.idempotency import (
     Line,
     Processed,
     Reason,
+    Refused,
     Rejected,
     Retrying,
     State,
@@ -34,6 +35,8 @@ class Worker(MortalProcess):
         if self.consumer.effects:
             await work.effect("pay", lambda key: asyncio.sleep(0))
         await asyncio.sleep(message["seconds"])
+        if message.get("refused"):
+            raise Refused("The order is too large.")
         if message.get("fatal"):
             self.die()
             await asyncio.sleep(0)
@@ -183,6 +186,46 @@ async def test_a_fatal_event_is_rejected_even_if_the_hosts_retry_count_restarts(
         assert crashes <= 5
     assert [number for number, outcome in enumerate(outcomes) if isinstance(outcome, Rejected)] == [3]
     assert sum([await bench.total(str(key)) for key in range(keys)]) == 6
+
+
+BY_PROPERTY = {
+    "identity": lambda each: each.properties["type"],
+    "parse": lambda each: parse(each) | {each.properties["type"]: True},
+}
+"""The options of a consumer whose messages differ only in a property, which also says what their handler does."""
+
+
+def look_alike(type, **fields):
+    return replace(delivery({"seconds": 0.5}), properties={"type": type}, **fields)
+
+
+async def read_look_alikes(types):
+    """Give a hub's batch to new workers until one survives it. Return the outcomes and the number of crashes."""
+    bench = slow_bench()
+    batch = [look_alike(type, message_id=None, system_properties={"SequenceNumber": n}) for n, type in enumerate(types)]
+
+    for crashes in range(20):
+        worker = Worker(bench, stream=True, **BY_PROPERTY)
+        if outcomes := await worker.invoke(process_batch(worker, batch, 1)):
+            return outcomes, crashes
+    return [], 20
+
+
+@pytest.mark.parametrize("types", [["refused", "fatal"], ["fatal"] * 5], ids=["beside its twin", "in five copies"])
+@virtual_time
+async def test_a_fatal_event_is_rejected_as_soon_among_events_with_its_body(types):
+    outcomes, crashes = await read_look_alikes(types)
+    assert crashes <= 5
+    assert "Three workers ended" in outcomes[-1].description
+
+
+@virtual_time
+async def test_a_message_is_not_rejected_for_the_crashes_of_another_with_its_id_and_body():
+    bench = slow_bench()
+    await run_queue(bench, [look_alike("fatal")], 1, 0, **BY_PROPERTY)
+
+    consumer = Worker(bench, **BY_PROPERTY).consumer
+    assert isinstance(await consumer.consume(look_alike("healthy", attempt=2)), Processed)
 
 
 @virtual_time
