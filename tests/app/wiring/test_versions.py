@@ -6,10 +6,13 @@ from uuid import UUID
 import pytest
 
 from shared.app import Adapters, DeclarationError, IdempotentApp, Runtime
-from shared.idempotency import Duplicate, Header, Processed, Reason, Stale, Versions
+from shared.idempotency import BodyField, Duplicate, Header, Processed, Reason, Stale, TransientFailure, Versions
 from shared.stores.memory import MemoryStore
 from shared.testing import Harness, LikelyMistakeWarning
 from tests.support.counter import delivery
+from tests.support.effect_bench import virtual_time
+from tests.support.failing_app import history_of
+from tests.support.virtual_host import VirtualHost
 
 
 async def handle(message: dict, work):
@@ -143,3 +146,71 @@ async def test_times_are_compared_as_instants():
 def test_versions_that_no_message_can_supply_are_refused(versions, remedy):
     with pytest.raises(DeclarationError, match=remedy):
         app_with(versions)
+
+
+HOUR = 3600
+NOTE = {"type": "Noted"}
+
+
+def change(revision, item="tea", **more):
+    return {"type": "Changed", "item": item, "revision": revision, **more}
+
+
+async def read_mixed_batch(events, versions_of_notes=None):
+    """Give a hub one batch of a partition, in which only changes have strict versions.
+
+    Return the positions of the applied events in the order of their commits, and the seconds that the batch took.
+    """
+    app = IdempotentApp(database="d")
+    options = {"container": app.container("c", partition_key="/order"), "partition": "order"}
+    options["subject_from"] = BodyField("type")
+    failures = [TransientFailure("The price service is busy.")]
+
+    async def append(event: dict, work):
+        history = await work.get("history") or {"id": "history", "steps": []}
+        if event.get("fails_once") and failures:
+            raise failures.pop()
+        if "needs" in event and event["needs"] not in history["steps"]:
+            raise TransientFailure("The other event has not been applied.")
+        work.upsert(history | {"steps": [*history["steps"], event["n"]]})
+
+    strict = Versions("revision", entity="item", strict=True)
+    app.on_event_hub("changes", subject="Changed", versions=strict, **options)(append)
+    app.on_event_hub("changes", subject="Noted", versions=versions_of_notes, **options)(append)
+
+    host = VirtualHost(app)
+    seconds = await host.read_batch([{"order": "o1", "n": n, **event} for n, event in enumerate(events)])
+    return await history_of(host.store), seconds
+
+
+@pytest.mark.parametrize("versions", [None, Versions("revision", entity="item")], ids=["no versions", "plain versions"])
+@virtual_time
+async def test_an_event_without_a_strict_version_waits_for_a_failing_one(versions):
+    applied, _ = await read_mixed_batch([change(1, fails_once=True), change(2) | NOTE], versions)
+    assert applied == [0, 1]
+
+
+@pytest.mark.parametrize(
+    ("events", "expected", "most_seconds"),
+    [
+        ([change(2), change(1), NOTE], [1, 2, 0], 10),
+        ([change(1, needs=1), change(1, "jam")], [1, 0], 10),
+        ([NOTE, change(1, needs=2), change(1, "jam")], [0, 2, 1], 10),
+        ([change(1, needs=1), change(1, "jam"), NOTE], [1, 2], 1.1 * HOUR),
+        ([change(1, needs="nothing"), change(2)], [], 1.1 * HOUR),
+        ([change(1, needs="nothing"), change(2), NOTE], [2], 2.1 * HOUR),
+    ],
+    ids=[
+        "an early version holds nothing back",
+        "a later strict event passes",
+        "an earlier event without a version holds nothing back",
+        "in a mixed batch, a later strict event waits too",
+        "a successor shares the wait",
+        "in a mixed batch, a successor waits again",
+    ],
+)
+@virtual_time
+async def test_what_a_failing_strict_version_holds_back(events, expected, most_seconds):
+    applied, seconds = await read_mixed_batch(events)
+    assert applied == expected
+    assert seconds < most_seconds
