@@ -21,6 +21,7 @@ def searches():
         ["-m", "tests.simulation.generated", "--schedules", "2000", "--seed"],
         ["-m", "tests.simulation.serial", "--schedules", "3000", "--seed"],
         ["-m", "tests.simulation.hubs", "--schedules", "500", "--seed"],
+        ["-m", "tests.simulation.apps", "--schedules", "100", "--seed"],
         ["-m", "tests.simulation.versions", "--schedules", "200", "--seed"],
         ["-m", "tests.simulation.sessions", "--schedules", "100", "--seed"],
         ["-m", "tests.simulation.relay", "--schedules", "50", "--seed"],

@@ -78,14 +78,17 @@ class VirtualHost:
     async def read_batch(self, events, *, within=6 * 3600):
         """Retry a hub's batch until it returns. Return the seconds that it took, or infinity."""
         sent = [event_batches.Sent(body=_body(event), message_id=str(event["n"])) for event in events]
-        batch = event_batches.batch(*sent, first=events[0]["n"])
+        return await self.read_decoded(event_batches.batch(*sent, first=events[0]["n"]), within=within)
+
+    async def read_decoded(self, batch, *, within):
+        """Like `read_batch`, for the events of `event_batches.batch`."""
         began = now()
         retries = 0
 
         while now() - began < within:
             worker = self._declared
             with suppress(Exception):
-                await event_hubs.consume(worker, batch, event_batches.context(retries))
+                await self._invoke(event_hubs.consume, batch, event_batches.context(retries))
                 return now() - began
             await asyncio.sleep(min(2**retries, 60))
             retries = retries + 1 if worker is self._declared else 0
@@ -93,28 +96,28 @@ class VirtualHost:
 
     async def deliver(self, message, session=None):
         """Deliver a Service Bus message until it is completed or dead-lettered."""
-        settlement = _Settlement()
-        sent_at = LoopClock().now()
         numbers = numbers_in(message)
+        reason = await self.settle(
+            body=_body(message), content_type=_content_type(message), message_id=str(numbers[0]), session_id=session
+        )
+        if reason:
+            self.set_aside |= dict.fromkeys(numbers, SetAside(reason, now()))
+
+    async def settle(self, **fields):
+        """Like `deliver`, for the arguments of a `ServiceBusMessage`. Return its dead-letter reason, if any."""
+        defaults = {"enqueued_time_utc": LoopClock().now(), "application_properties": {}, "user_properties": {}}
+        settlement = _Settlement()
 
         for count in range(1, MAX_DELIVERIES + 1):
-            received = ServiceBusMessage(
-                body=_body(message),
-                content_type=_content_type(message),
-                message_id=str(numbers[0]),
-                session_id=session,
-                delivery_count=count,
-                enqueued_time_utc=sent_at,
-                application_properties={},
-                user_properties={},
-            )
+            received = ServiceBusMessage(**defaults | fields, delivery_count=count)
             with suppress(Exception):
-                await service_bus.consume(self._declared, received, settlement)
-            if settlement.is_completed:
-                return
-            if settlement.reason:
-                break
-        self.set_aside |= dict.fromkeys(numbers, SetAside(settlement.reason or "MaxDeliveryCountExceeded", now()))
+                await self._invoke(service_bus.consume, received, settlement)
+            if settlement.is_completed or settlement.reason:
+                return settlement.reason
+        return "MaxDeliveryCountExceeded"
+
+    async def _invoke(self, consume, *arguments):
+        await consume(self._declared, *arguments)
 
     async def post(self, message):
         """Repeat a request until it succeeds or its sender gives up. Return the last status."""
