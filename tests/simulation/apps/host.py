@@ -48,7 +48,7 @@ class _Connection(MemoryStore):
 
 
 class Host(VirtualHost):
-    """`set_aside` maps the name of each parked or dead-lettered message to its first reason."""
+    """Names each message in `set_aside` and `rejections` as the scenario does. `set_aside` has its first reason."""
 
     def __init__(self, app, scenario):
         self.documents = MemoryStore("tenant", clock=LoopClock())

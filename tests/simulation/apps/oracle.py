@@ -58,7 +58,7 @@ def check_endings(scenario, applied, set_aside, rejections):
                 _check_stale(scenario, message, sent, names, rejections)
             elif message.reuses_id_of and message.reuses_id_of.name in names:
                 raise Violation(f"{message} was applied under the id of {message.reuses_id_of}.")
-            endings[message.name] = "applied" if message.name in names else reason or "stale"
+            endings[message.name] = "applied" if message.name in names else str(reason or "stale")
     return endings
 
 
