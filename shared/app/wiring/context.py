@@ -87,6 +87,9 @@ class CurrentStore:
         self._original = original
 
     def __getattr__(self, member: str) -> Any:
+        if member.startswith("__"):  # `copy` looks for such methods on an instance that has no attributes yet.
+            raise AttributeError(member)
+
         scope = handler_scope()
         store = scope.stores.get(self._name, self._original) if scope else self._original
         return getattr(store, member)

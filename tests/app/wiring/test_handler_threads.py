@@ -7,6 +7,7 @@ import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
+from copy import copy
 from dataclasses import replace
 from datetime import timedelta
 from functools import partial
@@ -325,10 +326,11 @@ async def list_all(store):
         (lambda store: store, list_all),
         (lambda store: store, lambda store: store.read_many("a", ["x"])),
         (lambda store: store, lambda store: store.find("a", {"n": [1]}, limit=5000)),
+        (copy, list_all),
         (lambda store: store.read, lambda read: read("a", "x")),
         (lambda store: asyncio.ensure_future(store.read("a", "x")), lambda task: task),
     ],
-    ids=["an executor", "having", "read_many", "a filter that only handlers may use", "a bound method", "a task"],
+    ids=["an executor", "having", "read_many", "a handler's filter", "a copy", "a bound method", "a task"],
 )
 async def test_async_handlers_can_use_a_kept_store_like_their_own(keep, use):
     app = IdempotentApp(database="bank")
