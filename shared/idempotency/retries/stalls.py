@@ -22,7 +22,7 @@ def ways_out(*, sessions: bool) -> str:
     """Return the advice that the log and `status` give for a stall."""
     advice = (
         "Fix the cause, raise Refused for a message that cannot succeed, or shorten Holding.longest, which does not "
-        "apply while the database or an effect's provider is down."
+        "apply while the database is down, or while all external calls fail."
     )
     more_sessions = " If only some sessions fail, you can also raise maxConcurrentSessions in host.json."
     return advice + more_sessions if sessions else advice
@@ -49,7 +49,7 @@ class Stalls:
     def watching(self, states: Sequence[DeliveryState], sessions: int | None) -> Iterator[None]:
         """Wrap an invocation. `sessions` is how many this process can hold at once, or None on an event hub."""
         started = self._clock.monotonic()
-        first = states[0].delivery
+        first = states[0]
         known = self._failing.pop(record_name(first), None) if self._failing else None
 
         if known:

@@ -6,11 +6,13 @@ import itertools
 import random
 from dataclasses import replace
 from math import inf
+from unittest.mock import Mock
 
 import pytest
 
 from shared.idempotency import DeliveryEnded, Effect, Held, Holding, NotPerformed, Retrying, TransientFailure, Versions
 from shared.idempotency.ordering.latest_state import LatestStateConsumer, State
+from shared.idempotency.retries import history
 from shared.idempotency.retries.failure_records import first_failure
 from shared.idempotency.storage.partition_key import PartitionKey
 from shared.stores.memory import MemoryStore
@@ -485,6 +487,17 @@ async def test_the_copies_of_a_bad_event_in_one_batch_share_their_tries():
     hub = LookAlikes([{"properties": {"type": "bad"}}] * 5, KeyError)
     assert await hub.read(range(5)) < 2 * FULL_WAIT
     assert list(hub.parked) == [0, 1, 2, 3, 4]
+
+
+@virtual_time
+async def test_an_event_that_waits_is_hashed_once_in_an_invocation(monkeypatch):
+    monkeypatch.setattr(history, "name_of", Mock(wraps=history.name_of))
+    hub = LookAlikes([{"properties": {"type": type}} for type in ("bad", "second", "third")], KeyError)
+
+    await hub.read(range(3))
+
+    hashed = [(event.properties["type"], event.attempt) for (event,), _ in history.name_of.call_args_list]
+    assert len(hashed) == len(set(hashed)) > 3
 
 
 def charging(is_refused, seconds=lambda n: 0.1, effect=lambda n: "charge", **options):

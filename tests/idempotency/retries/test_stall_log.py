@@ -48,7 +48,7 @@ async def test_the_line_for_a_database_outage_does_not_promise_that_longest_ends
     store.on_commit = [transient() for _ in range(20)]
     await Hub(lambda: failing(None, lambda n: False, store=store, stream=True)).read([0])
     [line] = lines(caplog)
-    assert "does not apply while the database or an effect's provider is down" in line
+    assert "does not apply while the database is down, or while all external calls fail" in line
 
 
 @any_failure
