@@ -18,7 +18,7 @@ PLAIN = "echo --prefix=/usr"
 CONDA = '[ "$1" = create ] || exit 0; mkdir -p "$5/bin"; cp bin/python3.13 "$5/bin/python"'
 WITHOUT_NETWORK = f'[ "$1" = -c ] && {PLAIN}'
 ON_CONDAS_PYTHON = ["VENV=local/.run/optimised/venv", "PYTHON=CACHE/idempotent-consumers/python/bin/python"]
-DEFAULT_TESTS = "TESTS=--ignore=tests/manual --ignore=tests/distribution"
+DEFAULT_TESTS = "TESTS=--without-release-tests"
 
 
 def workflow(name):
@@ -63,7 +63,7 @@ def selected_files(arguments, files):
 
 
 @pytest.mark.parametrize(("arguments", "selection"), [("", DEFAULT_TESTS), ("tests", "TESTS=tests")])
-def test_only_the_run_for_a_release_includes_the_manual_and_the_distribution(make_calls, arguments, selection):
+def test_only_a_run_without_a_selection_leaves_out_the_release_tests(make_calls, arguments, selection):
     assert make_calls(arguments) == [["test"], ["test-slow", selection]]
 
 

@@ -1,10 +1,11 @@
-"""Divides the tests between `make test` and `make test-slow`, as tests/slow.txt says."""
+"""Divides the tests into the quick, the slow and the release tests, as tests/slow.txt says."""
 
 import re
 from functools import cache
 from pathlib import Path
 
 LIST = Path(__file__).parents[1] / "slow.txt"
+_PART_OF_PREFIX = {"!": "quick", "+": "release"}
 
 
 def is_library_test(nodeid):
@@ -23,11 +24,17 @@ def _library_folders():
 def entries():
     """Return the part of each folder, file, function or case in the list."""
     lines = [line for line in LIST.read_text().splitlines() if line and not line.startswith("#")]
-    return {f"tests/{line.removeprefix('!')}": "quick" if line.startswith("!") else "slow" for line in lines}
+    return {f"tests/{line.lstrip('!+')}": _PART_OF_PREFIX.get(line[0], "slow") for line in lines}
+
+
+def selected_parts(part, *, without_release):
+    """Return the parts that pytest's options select. `make test-slow` includes the release tests by default."""
+    parts = {None: {"quick", "slow", "release"}, "quick": {"quick"}, "slow": {"slow", "release"}}[part]
+    return parts - {"release"} if without_release else parts
 
 
 def part_of(nodeid):
-    """Return "quick" or "slow". The most specific entry decides."""
+    """Return "quick", "slow" or "release". The most specific entry decides."""
     ends = [separator.start() for separator in re.finditer(r"/|::|\[|$", nodeid)]
     for end in reversed(ends):
         if nodeid[:end] in entries():
