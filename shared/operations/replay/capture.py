@@ -11,7 +11,7 @@ from datetime import UTC, datetime
 from types import MappingProxyType, NoneType
 from typing import Any, BinaryIO, Self
 
-from ...idempotency import Delivery
+from ...idempotency import Delivery, Property
 from ...transports.event_batch import arrivals_of
 from ...transports.event_hubs import StreamConsumer
 from ...transports.parking import Position
@@ -89,6 +89,12 @@ class CaptureReader:
 def _delivery(event: Mapping[str, Any], hub: str) -> Delivery:
     """Convert a captured event to a `Delivery` object with the fields that the Functions host would provide."""
     system = event["SystemProperties"] or {}
+    partition_key = _text(system.get("x-opt-partition-key"))
+
+    # Capture keeps the sequence number in a field of its own, and lacks the names that the host adds.
+    number = event["SequenceNumber"]
+    added = {"x-opt-sequence-number": number, "SequenceNumber": number, "PartitionKey": partition_key}
+
     return Delivery(
         source=hub,
         message_id=_text(system.get("message-id")),
@@ -96,14 +102,19 @@ def _delivery(event: Mapping[str, Any], hub: str) -> Delivery:
         # A replayed event is probably a duplicate. Marking it as a redelivery makes the consumer look for a
         # deduplication marker before it runs the handler.
         attempt=2,
-        properties=MappingProxyType({name: as_json(value) for name, value in (event["Properties"] or {}).items()}),
-        system_properties=MappingProxyType(system),
+        properties=_as_from_host(event["Properties"] or {}),
+        system_properties=_as_from_host(system | added),
         content_type=_text(system.get("content-type")),
         subject=_text(system.get("subject")),
-        partition_key=_text(system.get("x-opt-partition-key")),
+        partition_key=partition_key,
         correlation_id=_text(system.get("correlation-id")),
         enqueued_at=_enqueued_at(event["EnqueuedTimeUtc"]),
     )
+
+
+def _as_from_host(properties: Mapping[str, Any]) -> Mapping[str, Property]:
+    """Convert properties to the JSON values that the host passes. A Kafka key, for example, becomes base64 text."""
+    return MappingProxyType({name: as_json(value) for name, value in properties.items()})
 
 
 def _enqueued_at(text: object) -> datetime | None:

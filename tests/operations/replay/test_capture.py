@@ -17,7 +17,7 @@ from shared.operations.replay.records import Damaged, Record
 from shared.transports.event_batch import arrivals_in
 from shared.transports.event_hubs import StreamConsumer
 from tests.support.captured import PATH, captured
-from tests.support.event_batches import HUB, Sent, batch, movement
+from tests.support.event_batches import FIRST, HUB, Sent, batch, movement
 from tests.support.hotel import app
 
 DECLARED = replace(Runtime(app, {}).consumers["doors/$Default"], hub=HUB)
@@ -86,9 +86,20 @@ def test_any_truncation_inside_a_block_is_detected_and_no_corrupt_byte_causes_a_
     assert accepted == [0, 1]
 
 
-def test_system_properties_reach_the_consumer():
-    [event] = deliveries(read(captured([Sent(body=b"{}", system={"iothub-connection-device-id": "door-1"})])))
-    assert event.system_properties["iothub-connection-device-id"] == "door-1"
+@pytest.mark.parametrize(
+    ("name", "from_host"),
+    [
+        ("iothub-connection-device-id", "door-1"),
+        ("x-opt-kafka-key", "dGlsbC00"),
+        ("x-opt-sequence-number", FIRST),
+        ("SequenceNumber", FIRST),
+        ("PartitionKey", "sku-1"),
+    ],
+)
+def test_a_system_property_has_the_value_that_the_host_passes(name, from_host):
+    sent = Sent(key="sku-1", system={"iothub-connection-device-id": "door-1", "x-opt-kafka-key": b"till-4"})
+    [event] = deliveries(read(captured([sent])))
+    assert event.system_properties[name] == from_host
 
 
 def test_a_file_that_is_not_avro_is_reported_as_damaged() -> None:
