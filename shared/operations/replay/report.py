@@ -69,7 +69,7 @@ class Report:
     damaged: int = 0
     """Files that could not be read to the end."""
     ignored: int = 0
-    """Messages of a type that the consumer does not want."""
+    """Messages of a type that the consumer does not want, and copies that were resubmitted for another consumer."""
 
     def count(self, outcome: Outcome | BaseException | None, *, dry_run: bool) -> None:
         """Count one message. An `outcome` of None means that the message was skipped as too old."""

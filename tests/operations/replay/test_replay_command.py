@@ -12,7 +12,9 @@ from pathlib import Path
 import fastavro
 import pytest
 
+from shared.idempotency import Delivery
 from shared.operations.replay.lines import FIELDS, IGNORED
+from shared.transports.resubmission import sent_again
 from tests.support.captured import SCHEMA, captured
 from tests.support.event_batches import Sent
 from tests.support.hotel import booking
@@ -71,6 +73,43 @@ async def test_an_archive_of_a_topic_may_have_the_subjects_of_other_subscription
     lines = [json.dumps({"messageId": each, "subject": each, "body": {"room": "1"}}) for each in ("Viewed", "Booked")]
     ran = await hotel.cli("--app", app.resolve(), "replay", "news/billing", write("a.jsonl", "\n".join(lines)))
     assert (ran.code, ran.json["ignored"], ran.json["processed"]) == (0, 1, 1)
+
+
+def correction(consumer, room="1"):
+    """Return the entry of an operator's copy of the message `m`."""
+    link = sent_again(Delivery(source="archive", message_id="m", body=b""), "archive", consumer)
+    return json.dumps({"messageId": "resubmitted-1", "body": {"room": room}, "properties": link})
+
+
+@pytest.mark.parametrize(
+    ("consumer", "meant_for", "is_applied"),
+    [
+        ("doors/$Default", "doors/cleaning", False),
+        ("doors/$Default", "doors/$Default", True),
+        ("news/billing", "news/mail", False),
+        ("news/billing", "news/billing", True),
+        ("bookings", "news/mail", True),
+    ],
+)
+async def test_a_copy_is_applied_only_if_the_trigger_would_take_it(hotel, write, consumer, meant_for, is_applied):
+    write("a.jsonl", entry("m") + "\n" + correction(meant_for, room="2"))
+    report = await hotel.cli.json("replay", consumer, "a.jsonl")
+
+    assert (await hotel.nights("1"), await hotel.nights("2")) == (1, int(is_applied))
+    assert report["ignored"] == int(not is_applied)
+    assert [warning.partition(": ")[0] for warning in report["warnings"]] == ([] if is_applied else ["a.jsonl:2"])
+
+
+async def test_a_message_that_is_valid_only_as_another_consumers_copy_is_named_in_every_run(hotel, write):
+    write("a.jsonl", entry("m", nights="many") + "\n" + correction("doors/cleaning"))
+    for options in (["--dry-run"], ["--journal", "journal"], ["--journal", "journal"]):
+        [warning] = (await hotel.cli.json("replay", "doors/$Default", "a.jsonl", *options, code=1))["warnings"]
+        assert warning.startswith("a.jsonl:2: Ignored")
+    assert await hotel.nights("1") == 0
+
+    assert "JSON entry with the original's messageId" in warning
+    await hotel.cli.json("replay", "doors/$Default", write("b.jsonl", entry("m")))
+    assert await hotel.nights("1") == 1
 
 
 async def test_an_empty_export_is_named(hotel, write):
