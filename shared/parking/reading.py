@@ -154,6 +154,7 @@ def _delivery(message: Mapping[str, Any], body: bytes) -> Delivery:
         meaning=tuple(message.get("meaning", ())),
         subject=message["subject"],
         partition_key=message["partitionKey"],
+        session_id=message.get("sessionId"),
         correlation_id=message["correlationId"],
         enqueued_at=datetime.fromisoformat(enqueued_at) if enqueued_at else None,
         position_enqueued_at=datetime.fromisoformat(position_enqueued_at) if position_enqueued_at else None,

@@ -19,11 +19,12 @@ from typing import Any
 from ..idempotency import Delivery
 from ..transports.parking import ParkedEvent
 
-VERSION = 4
+VERSION = 5
 """The format version of the row and its `Message` JSON.
 
-Version 3 lacks the field `attributes`, and version 2 also lacks `positionEnqueuedAt`. Older rows have no `Version`
-column, and their JSON lacks `systemProperties`, `headers` and `query`. The oldest rows also lack `meaning`.
+Version 4 lacks the field `sessionId`, version 3 also lacks `attributes`, and version 2 also lacks `positionEnqueuedAt`.
+Older rows have no `Version` column, and their JSON lacks `systemProperties`, `headers` and `query`. The oldest rows
+also lack `meaning`.
 """
 MAX_BODY_BYTES = 64 * 1024
 """The size limit of a binary property. A larger body is stored in a blob."""
@@ -146,6 +147,7 @@ def _message(delivery: Delivery) -> str:
             "source": delivery.source,
             "messageId": delivery.message_id,
             "partitionKey": delivery.partition_key,
+            "sessionId": delivery.session_id,
             "contentType": delivery.content_type,
             "subject": delivery.subject,
             "meaning": delivery.meaning,

@@ -152,6 +152,7 @@ def test_the_message_keeps_everything_but_the_body() -> None:
             parked.event(
                 message_id="m-\ud800\x00" * 1000,
                 partition_key="sku-1",
+                session_id="order-17",
                 content_type="application/json",
                 subject="moved",
                 meaning=("moved", "w1"),
@@ -165,6 +166,7 @@ def test_the_message_keeps_everything_but_the_body() -> None:
         "source": "stock-movements",
         "messageId": "m-\ud800\x00" * 1000,
         "partitionKey": "sku-1",
+        "sessionId": "order-17",
         "contentType": "application/json",
         "subject": "moved",
         "meaning": ["moved", "w1"],

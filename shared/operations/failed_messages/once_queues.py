@@ -3,8 +3,9 @@
 import json
 import re
 from collections import Counter
+from collections.abc import Mapping
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 from typing import Any
 
@@ -14,6 +15,7 @@ from azure.functions.servicebus import ServiceBusMessage
 from ...app import SettingsError
 from ...app.configuration.names import resolve
 from ...app.once import messages
+from ...app.once.messages import ADDRESSES
 from ...idempotency import DeduplicationKey, Delivery, Fingerprint, Rejection
 from ..environment.services import Services
 from ..environment.sources import Kind, Source, once_sources
@@ -75,10 +77,8 @@ def read(services: Services, name: str, delivery: Delivery) -> Reading:
     message: object
     if trigger["type"] == "queueTrigger":
         message = QueueMessage(id=delivery.message_id, body=delivery.body)
-    elif str(trigger.get("dataType")).lower() == "binary":
-        message = _service_bus_message(delivery)
     else:
-        message = _service_bus_message(delivery, **_fields_in(delivery.body))
+        message = _service_bus_message(delivery, **_replaced_fields(trigger, delivery.body))
 
     key = fingerprint = None
     with suppress(Rejection):
@@ -90,6 +90,23 @@ def read(services: Services, name: str, delivery: Delivery) -> Reading:
 def accepts(services: Services, name: str, delivery: Delivery) -> bool:
     """Whether a function with a queue trigger can now compute the key and fingerprint of a message that it parked."""
     return read(services, name, delivery).fingerprint is not None
+
+
+def without_replaced_fields(trigger: Mapping[str, Any], parked: Delivery) -> Delivery:
+    """Remove the session id, partition key and addresses that the host took from the body, and not from the broker."""
+    replaced = _replaced_fields(trigger, parked.body)
+    system = {name: value for name, value in parked.system_properties.items() if ADDRESSES.get(name) not in replaced}
+    return replace(
+        parked,
+        session_id=None if "session_id" in replaced else parked.session_id,
+        partition_key=None if "partition_key" in replaced else parked.partition_key,
+        system_properties=system,
+    )
+
+
+def addresses_of(delivery: Delivery) -> dict[str, Any]:
+    """Return the message's addresses, keyed by their `ServiceBusMessage` attribute names."""
+    return {ADDRESSES[name]: value for name, value in delivery.system_properties.items() if name in ADDRESSES}
 
 
 def _service_bus_message(delivery: Delivery, **metadata: Any) -> ServiceBusMessage:
@@ -106,7 +123,12 @@ def _service_bus_message(delivery: Delivery, **metadata: Any) -> ServiceBusMessa
         "session_id": delivery.session_id,
         "enqueued_time_utc": delivery.enqueued_at,
     }
-    return ServiceBusMessage(**fields | metadata)
+    return ServiceBusMessage(**fields | addresses_of(delivery) | metadata)
+
+
+def _replaced_fields(trigger: Mapping[str, Any], body: bytes) -> dict[str, str]:
+    is_binary = str(trigger.get("dataType")).lower() == "binary"
+    return {} if is_binary else _fields_in(body)
 
 
 def _fields_in(body: bytes) -> dict[str, str]:

@@ -2,23 +2,27 @@
 
 import asyncio
 import json
+import shlex
 from collections import Counter
 from dataclasses import dataclass
+from datetime import UTC, datetime
 from itertools import product
 from types import SimpleNamespace
 from uuid import UUID
 
 import azure.functions as func
 import pytest
+from azure.data.tables.aio import TableClient
+from azure.functions.servicebus import ServiceBusMessage
 from azure.storage.queue import TextBase64DecodePolicy
 from azure.storage.queue.aio import QueueClient
 
 from local.event_hubs import EventHubs
 from shared.app import IdempotentApp, Topology
 from shared.idempotency import Refused, UnitOfWork
-from shared.parking.storage_account import API_VERSION
+from shared.parking.storage_account import API_VERSION, TABLE
 from tests.support import routes
-from tests.support.terminal import WHY
+from tests.support.terminal import WHY, with_reason
 
 APP = f"{__name__}:app"
 ID = "7b1d6f0e-3c52-4a8e-9d41-0f6a2b9c5e11"
@@ -89,6 +93,7 @@ app = IdempotentApp(
             "queues": {f"once-{name}": {"duplicateDetectionHistoryTimeWindow": None} for name in (*IDENTITIES, *GUARDS)}
             | {f"queue-{name}": {"duplicateDetectionHistoryTimeWindow": None} for name in IDENTITIES}
             | {"once-detecting": {"duplicateDetectionHistoryTimeWindow": "PT10M"}}
+            | {"once-sessions": {"requiresSession": True}, "once-text": {}}
         }
     ),
 )
@@ -144,6 +149,11 @@ for name, guard in GUARDS.items():
     declare_once(name, guard.identity, guard.first)
 for name, identity in {"storage-field": by_field, "storage-id": lambda message: message.id}.items():
     declare_once(name, identity, trigger=app.queue_trigger("message", name, "AzureWebJobsStorage"))
+for name, has_sessions in {"sessions": True, "text": False}.items():
+    trigger = app.service_bus_queue_trigger(
+        "message", "ServiceBusConnection", f"once-{name}", is_sessions_enabled=has_sessions
+    )
+    declare_once(name, by_field, trigger=trigger)
 app.get_functions()
 
 
@@ -347,3 +357,71 @@ async def test_a_storage_queues_copy_has_a_new_id_so_only_a_key_from_its_body_is
     for message in (func.QueueMessage(id=copy.id, body=copy.content), original):
         await asyncio.to_thread(ONCE[name], message)
     assert (OTHER_KEY in " ".join(report["warnings"]), world.runs[name]) == ((False, 1) if keeps_key else (True, 2))
+
+
+ADDRESSES = {"to": "desk", "reply_to": "answers", "reply_to_session_id": "caller-4"}
+
+
+async def park(name, body=BODY, **fields):
+    """Let a function park a message for which the host has passed these fields."""
+    fields |= {"application_properties": {}, "user_properties": {}, "enqueued_time_utc": datetime.now(UTC)}
+    world.fault = "Malformed"
+    await asyncio.to_thread(ONCE[name], ServiceBusMessage(body=json.dumps(body).encode(), message_id=ID, **fields))
+    world.fault = ""
+
+
+async def rewrite_rows_as_0_12(azurite):
+    async with TableClient.from_connection_string(azurite, TABLE) as table:
+        async for row in table.list_entities():
+            message = json.loads(row["Message"]) | {"systemProperties": {}}
+            del message["sessionId"]
+            await table.update_entity(row | {"Version": 4, "Message": json.dumps(message)})
+
+
+async def test_a_copy_returns_to_its_session_with_its_addresses(hotel):
+    await park("sessions", session_id="order-17", **ADDRESSES)
+    await hotel.cli.json("parked", "resubmit", "--all", *WHY)
+
+    [copy] = await hotel.queued("once-sessions", session_id="order-17")
+    assert {name: getattr(copy, name) for name in ADDRESSES} == ADDRESSES
+
+
+async def test_a_copy_that_the_broker_would_refuse_stays_parked(hotel):
+    await park("sessions", session_id="order-17")
+    report = await hotel.cli.json("parked", "resubmit", "--all", "--partition-key", "x" * 129, *WHY, code=2)
+
+    assert "The broker would refuse" in report["error"]
+    assert len(await Parked(hotel, "once-sessions").failed()) == 1
+
+
+async def test_the_members_of_a_body_do_not_become_the_fields_of_its_copy(hotel):
+    """Under a text trigger, the host passes these members in place of the message's own fields."""
+    body = BODY | {"sessionId": "browser-9", "partitionKey": "acme", "to": "ann@example.com"}
+    await park("text", body, session_id="browser-9", partition_key="acme", to="ann@example.com", reply_to="answers")
+    await hotel.cli.json("parked", "resubmit", "--all", *WHY)
+
+    [copy] = await hotel.queued("once-text")
+    assert (copy.session_id, copy.partition_key, copy.to, copy.reply_to) == (None, None, None, "answers")
+
+
+@pytest.mark.parametrize("cause", ["a row of 0.12.0", "a member of the body"])
+async def test_a_message_whose_session_is_unknown_is_skipped_with_a_command_that_sends_it(hotel, azurite, cause):
+    if cause == "a row of 0.12.0":
+        await park("sessions", session_id="order-17")
+    else:
+        await park("sessions", BODY | {"sessionId": "browser-9"}, session_id="browser-9")
+    await park("sessions", BODY | {"refund": "r2"}, session_id="order-18", partition_key="order-18")
+    if cause == "a row of 0.12.0":
+        await rewrite_rows_as_0_12(azurite)
+
+    for options in (["--dry-run"], WHY):
+        report = await hotel.cli.json("parked", "resubmit", "--all", *options, code=1)
+        assert report["counts"] == {"resubmitted": 1, "skipped": 1}
+    [other] = await hotel.queued("once-sessions", session_id="order-18")
+    assert json.loads(str(other))["refund"] == "r2"
+
+    [detail] = [result["detail"] for result in report["results"] if result["outcome"] == "skipped"]
+    command = shlex.split(detail.split("`")[1].replace("SESSION", "order-17"))
+    await hotel.cli.json(*with_reason(command))
+    [copy] = await hotel.queued("once-sessions", session_id="order-17")
+    assert json.loads(str(copy))["refund"] == "r1"
