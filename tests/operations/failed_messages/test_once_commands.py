@@ -13,10 +13,11 @@ from uuid import uuid4
 
 import azure.functions as func
 import pytest
-from azure.data.tables.aio import TableServiceClient
+from azure.data.tables.aio import TableClient, TableServiceClient
 from azure.functions.blob import InputStream
 from azure.functions.servicebus import ServiceBusMessage
 from azure.servicebus.aio import ServiceBusClient
+from azure.storage.blob.aio import ContainerClient
 from azure.storage.queue.aio import QueueClient
 
 from local.cosmos.service import Cosmos
@@ -28,7 +29,8 @@ from shared.operations.environment.services import Services
 from shared.operations.environment.sources import Kind, Source, connected
 from shared.operations.environment.storage_queues import queue_client
 from shared.operations.environment.target import Target
-from shared.parking.storage_account import API_VERSION
+from shared.parking.rows import MAX_BODY_BYTES
+from shared.parking.storage_account import API_VERSION, CONTAINER, TABLE
 from tests.support.terminal import WHY, Terminal, with_reason
 
 TOPOLOGY = {
@@ -170,6 +172,29 @@ async def test_every_stopped_key_is_listed_however_many_there_are(shop, monkeypa
 
     [key, _] = (await shop.cli.json("status", code=1))["groups"]
     assert (len(oldest), key["next_step"]["arguments"][2]) == (2, newest)
+
+
+@pytest.mark.parametrize("is_erased", [False, True])
+async def test_a_stopped_key_stays_listed_after_a_discard_unless_its_message_is_erased(shop, azurite, is_erased):
+    with pytest.raises(TimeoutError):
+        await shop.deliver("pay", id="a", fail=True, receipt="x" * MAX_BODY_BYTES)
+    await shop.cli.json("parked", "discard", "--consumer", "pay", *WHY)
+
+    if is_erased:
+        async with (
+            TableClient.from_connection_string(azurite, TABLE) as table,
+            ContainerClient.from_connection_string(azurite, CONTAINER, api_version=API_VERSION) as blobs,
+        ):
+            [row] = [row async for row in table.list_entities()]
+            await blobs.delete_blob(row["BodyBlob"])
+    else:
+        assert len((await shop.cli.json("effects", "list", code=1))["items"]) == 1
+        [key] = (await shop.cli.json("status", code=1))["groups"]
+        assert key["reason"] == "in-doubt call"
+        await shop.cli.json(*with_reason(key["next_step"]["otherwise"]["arguments"]))
+
+    assert (await shop.cli.json("effects", "list"))["items"] == []
+    assert (await shop.cli.json("status"))["groups"] == []
 
 
 async def test_the_commands_work_before_the_table_exists(shop):
