@@ -93,15 +93,13 @@ def accepts(services: Services, name: str, delivery: Delivery) -> bool:
 
 
 def without_replaced_fields(trigger: Mapping[str, Any], parked: Delivery) -> Delivery:
-    """Remove the session id, partition key and addresses that the host took from the body, and not from the broker."""
+    """Remove a session id or partition key that the host may have taken from the body, and not from the broker."""
     replaced = _replaced_fields(trigger, parked.body)
-    system = {name: value for name, value in parked.system_properties.items() if ADDRESSES.get(name) not in replaced}
-    return replace(
-        parked,
-        session_id=None if "session_id" in replaced else parked.session_id,
-        partition_key=None if "partition_key" in replaced else parked.partition_key,
-        system_properties=system,
-    )
+    if parked.session_id == replaced.get("session_id"):
+        parked = replace(parked, session_id=None)
+    if parked.partition_key == replaced.get("partition_key"):
+        parked = replace(parked, partition_key=None)
+    return parked
 
 
 def addresses_of(delivery: Delivery) -> dict[str, Any]:

@@ -13,12 +13,15 @@ from uuid import UUID
 import azure.functions as func
 import pytest
 from azure.data.tables.aio import TableClient
-from azure.functions.servicebus import ServiceBusMessage
+from azure.functions.servicebus import ServiceBusMessage as Triggered
+from azure.servicebus import ServiceBusMessage
 from azure.storage.queue import TextBase64DecodePolicy
 from azure.storage.queue.aio import QueueClient
 
 from local.event_hubs import EventHubs
 from shared.app import IdempotentApp, Topology
+from shared.app.once.frameworks import is_from
+from shared.app.once.resubmitted import COPY_OF
 from shared.idempotency import Refused, UnitOfWork
 from shared.parking.storage_account import API_VERSION, TABLE
 from tests.support import routes
@@ -93,7 +96,7 @@ app = IdempotentApp(
             "queues": {f"once-{name}": {"duplicateDetectionHistoryTimeWindow": None} for name in (*IDENTITIES, *GUARDS)}
             | {f"queue-{name}": {"duplicateDetectionHistoryTimeWindow": None} for name in IDENTITIES}
             | {"once-detecting": {"duplicateDetectionHistoryTimeWindow": "PT10M"}}
-            | {"once-sessions": {"requiresSession": True}, "once-text": {}}
+            | {"once-sessions": {"requiresSession": True}, "once-text": {}, "once-sdk": {}}
         }
     ),
 )
@@ -154,6 +157,7 @@ for name, has_sessions in {"sessions": True, "text": False}.items():
         "message", "ServiceBusConnection", f"once-{name}", is_sessions_enabled=has_sessions
     )
     declare_once(name, by_field, trigger=trigger)
+declare_once("sdk", lambda message: message.message_id)
 app.get_functions()
 
 
@@ -366,7 +370,7 @@ async def park(name, body=BODY, **fields):
     """Let a function park a message for which the host has passed these fields."""
     fields |= {"application_properties": {}, "user_properties": {}, "enqueued_time_utc": datetime.now(UTC)}
     world.fault = "Malformed"
-    await asyncio.to_thread(ONCE[name], ServiceBusMessage(body=json.dumps(body).encode(), message_id=ID, **fields))
+    await asyncio.to_thread(ONCE[name], Triggered(body=json.dumps(body).encode(), message_id=ID, **fields))
     world.fault = ""
 
 
@@ -394,14 +398,14 @@ async def test_a_copy_that_the_broker_would_refuse_stays_parked(hotel):
     assert len(await Parked(hotel, "once-sessions").failed()) == 1
 
 
-async def test_the_members_of_a_body_do_not_become_the_fields_of_its_copy(hotel):
+async def test_the_members_of_a_body_do_not_become_the_keys_of_its_copy(hotel):
     """Under a text trigger, the host passes these members in place of the message's own fields."""
-    body = BODY | {"sessionId": "browser-9", "partitionKey": "acme", "to": "ann@example.com"}
-    await park("text", body, session_id="browser-9", partition_key="acme", to="ann@example.com", reply_to="answers")
+    body = BODY | {"sessionId": "browser-9", "partitionKey": "acme"}
+    await park("text", body, session_id="browser-9", partition_key="acme")
     await hotel.cli.json("parked", "resubmit", "--all", *WHY)
 
     [copy] = await hotel.queued("once-text")
-    assert (copy.session_id, copy.partition_key, copy.to, copy.reply_to) == (None, None, None, "answers")
+    assert (copy.session_id, copy.partition_key) == (None, None)
 
 
 @pytest.mark.parametrize("cause", ["a row of 0.12.0", "a member of the body"])
@@ -425,3 +429,38 @@ async def test_a_message_whose_session_is_unknown_is_skipped_with_a_command_that
     await hotel.cli.json(*with_reason(command))
     [copy] = await hotel.queued("once-sessions", session_id="order-17")
     assert json.loads(str(copy))["refund"] == "r1"
+
+
+@pytest.mark.parametrize("row", ["new", "earlier"])
+async def test_the_copy_of_an_sdk_type_keeps_its_fields_unless_a_warning_says_otherwise(hotel, monkeypatch, row):
+    fields = {"subject": "Refund", "correlation_id": "call-3", "content_type": "application/json", **ADDRESSES}
+    properties = {"region": "zürich", "count": 3, "hash": {"TYPE": "BINARY", "VALUE": b"\xff"}, "batch": UUID(ID)}
+    bus = hotel.services.service_bus()
+    async with bus.get_queue_sender("once-sdk") as sender, bus.get_queue_receiver("once-sdk") as receiver:
+        await sender.send_messages(ServiceBusMessage("{}", message_id=ID, application_properties=properties, **fields))
+        [original] = await receiver.receive_messages(1, 30)
+        await receiver.complete_message(original)
+
+    world.fault = "Malformed"
+    with monkeypatch.context() as patch:
+        if row == "earlier":  # Version 0.12.0 did not know the SDK's type.
+            patch.setattr(
+                "shared.app.once.messages.is_from",
+                lambda value, name: name != "azure.servicebus" and is_from(value, name),
+            )
+        await asyncio.to_thread(ONCE["sdk"], original)
+    world.fault = ""
+
+    warnings = (await hotel.cli.json("parked", "resubmit", "--all", *WHY))["warnings"]
+    [copy] = await hotel.queued("once-sdk")
+    if row == "earlier":
+        assert "Only its body was saved" in " ".join(warnings)
+    else:
+        assert warnings == []
+        assert {name: getattr(copy, name) for name in fields} == fields
+        changed = {b"batch": ID.encode(), COPY_OF.encode(): f"{copy.message_id} {ID}".encode()}
+        assert copy.application_properties == original.application_properties | changed
+
+    for message in (copy, original):
+        await asyncio.to_thread(ONCE["sdk"], message)
+    assert world.runs["sdk"] == 1
