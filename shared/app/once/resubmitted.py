@@ -3,7 +3,7 @@
 A copy for one consumer gets a new id, and a topic delivers it to every subscription. A `once` function cannot skip it
 because of its properties, as a consumer does: the function may not have run yet, and new messages can inherit them.
 
-The copy of a message that a `once` function has parked gets a random UUID instead, which the function may parse.
+The copy of a `once` function's own parked message or dead letter can get a UUID instead, which the function may parse.
 """
 
 import re
@@ -14,7 +14,7 @@ from ...transports.resubmission import MESSAGE_ID
 from .frameworks import is_from
 
 COPY_OF = "idempotency.copyOf"
-"""The property of a parked message's copy that holds the copy's id, a space, and the original id.
+"""The property of such a copy that holds the copy's id, a space, and the original id.
 
 It names the copy, so it has no effect on another message that inherits it.
 """

@@ -16,6 +16,8 @@ from ...app import SettingsError
 from ...app.configuration.names import resolve
 from ...app.once import messages
 from ...app.once.messages import ADDRESSES
+from ...app.once.protected import Protected
+from ...app.once.resubmitted import COPY_OF
 from ...idempotency import DeduplicationKey, Delivery, Fingerprint, Rejection
 from ..environment.services import Services
 from ..environment.sources import Kind, Source, once_sources
@@ -53,13 +55,18 @@ def other_names(services: Services, source: Source) -> set[str]:
 def key_of(services: Services, source: Source, delivery: Delivery, **metadata: Any) -> DeduplicationKey | None:
     """Return None if `identity` fails, or if it receives something other than the trigger's message."""
     function = services.runtime.declarations.once[source.owner]
+    if message := _argument_of(function, source, delivery, metadata):
+        with suppress(Rejection):
+            return messages.key_of(function.declaration, message)
+    return None
+
+
+def _argument_of(function: Protected, source: Source, delivery: Delivery, metadata: dict[str, Any]) -> object:
+    """Return the trigger's message, or None for a helper, whose argument is unknown."""
     if function.parameter not in function.bindings:
         return None
-    if not source.is_binary:
-        metadata |= _fields_in(delivery.body)
-    with suppress(Rejection):
-        return messages.key_of(function.declaration, _service_bus_message(delivery, **metadata))
-    return None
+    replaced = {} if source.is_binary else _fields_in(delivery.body)
+    return _service_bus_message(delivery, **metadata | replaced)
 
 
 @dataclass(frozen=True, slots=True)
@@ -79,7 +86,17 @@ def read(services: Services, name: str, delivery: Delivery) -> Reading:
         message = QueueMessage(id=delivery.message_id, body=delivery.body)
     else:
         message = _service_bus_message(delivery, **_replaced_fields(trigger, delivery.body))
+    return _reading(function, message)
 
+
+def read_from(services: Services, source: Source, delivery: Delivery, **metadata: Any) -> Reading:
+    """Like `read`, but for the `once` function or helper that reads a Service Bus entity."""
+    function = services.runtime.declarations.once[source.owner]
+    message = _argument_of(function, source, delivery, metadata)
+    return _reading(function, message) if message else Reading(None, None)
+
+
+def _reading(function: Protected, message: object) -> Reading:
     key = fingerprint = None
     with suppress(Rejection):
         key = messages.key_of(function.declaration, message).digest
@@ -90,6 +107,11 @@ def read(services: Services, name: str, delivery: Delivery) -> Reading:
 def accepts(services: Services, name: str, delivery: Delivery) -> bool:
     """Whether a function with a queue trigger can now compute the key and fingerprint of a message that it parked."""
     return read(services, name, delivery).fingerprint is not None
+
+
+def linked_to(original_id: str, copy: Delivery) -> Delivery:
+    """Add the property that shows `identity` and `fingerprint` the original's id in place of the copy's."""
+    return replace(copy, properties={**copy.properties, COPY_OF: f"{copy.message_id} {original_id}"})
 
 
 def without_replaced_fields(trigger: Mapping[str, Any], parked: Delivery) -> Delivery:

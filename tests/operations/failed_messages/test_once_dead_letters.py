@@ -5,6 +5,7 @@ import json
 import sys
 from datetime import timedelta
 from types import SimpleNamespace
+from uuid import UUID
 
 import azure.functions as func
 import pytest
@@ -17,6 +18,7 @@ from azure.servicebus.aio import ServiceBusClient
 from local.service_bus import ServiceBus
 from shared.app import IdempotentApp
 from shared.app.once.messages import key_of
+from shared.app.once.resubmitted import original_id
 from shared.console.server import site
 from shared.operations.environment.services import Services
 from shared.operations.environment.target import Target
@@ -27,7 +29,15 @@ from tests.support.terminal import WHY, Terminal, with_reason
 ONE_TRY = {"maxDeliveryCount": 1}
 DETECTING = ONE_TRY | {"duplicateDetectionHistoryTimeWindow": "PT10M"}
 TOPOLOGY = {
-    "queues": {"visits": DETECTING, "ids": ONE_TRY, "strict": DETECTING, "old": ONE_TRY, "a": ONE_TRY, "b": ONE_TRY},
+    "queues": {
+        "visits": DETECTING,
+        "ids": ONE_TRY,
+        "strict": DETECTING,
+        "old": ONE_TRY,
+        "a": ONE_TRY,
+        "b": ONE_TRY,
+        "c": DETECTING,
+    },
     "topics": {"news": {"subscriptions": {"mail": ONE_TRY}}},
 }
 
@@ -68,6 +78,10 @@ def declare():
 
     @app.service_bus_queue_trigger("message", "Bus", "b")
     def second(message: func.ServiceBusMessage):
+        helper(message.message_id)
+
+    @app.service_bus_queue_trigger("message", "Bus", "c")
+    def third(message: func.ServiceBusMessage):
         helper(message.message_id)
 
     return app, strictly
@@ -158,13 +172,24 @@ async def test_a_forwarded_copy_is_listed_and_resubmitted_under_the_key_that_the
     assert [copy.message_id for copy in await clinic.queued("ids")] == [key]
 
 
-async def test_a_copy_that_duplicate_detection_would_drop_is_not_sent(clinic):
+async def test_a_copy_that_duplicate_detection_would_drop_gets_a_uuid_that_names_the_original(clinic):
     await clinic.fail("strict")
-    resubmit = ("dead-letters", "resubmit", "strictly:1", *WHY)
-    assert "--new-id" in (await clinic.cli.json(*resubmit, code=1))["results"][0]["detail"]
-    assert await clinic.listed() == ["strictly:1"]
-    await clinic.cli.json(*resubmit, "--new-id", "m")
-    assert len(await clinic.queued("strict")) == 1
+    await clinic.cli.json("dead-letters", "resubmit", "strictly:1", *WHY)
+
+    [copy] = await clinic.queued("strict")
+    assert str(UUID(copy.message_id)) == copy.message_id
+    assert original_id(copy.message_id, copy.application_properties) == "m"
+
+
+async def test_a_helpers_copy_that_could_be_dropped_is_sent_only_with_a_chosen_id_and_a_warning(clinic):
+    await clinic.fail("c")
+    resubmit = ("dead-letters", "resubmit", "c:1", *WHY)
+    assert "`--new-id ID`" in (await clinic.cli.json(*resubmit, code=1))["results"][0]["detail"]
+    assert await clinic.listed() == ["c:1"]
+
+    [warning] = (await clinic.cli.json(*resubmit, "--new-id", "m"))["warnings"]
+    assert "It may run under another key" in warning
+    assert len(await clinic.queued("c")) == 1
 
 
 async def test_finished_work_is_not_sent_under_another_key(clinic):

@@ -32,6 +32,7 @@ ID = "7b1d6f0e-3c52-4a8e-9d41-0f6a2b9c5e11"
 BODY = {"tenant": "acme", "refund": "r1", "cents": 5}
 OTHER_BODY = BODY | {"cents": 6}
 OTHER_KEY, EARLIER_APP = "It may run under another key", "If the deployed app has version 0.11.0"
+OTHER_ID = "the function sees a new message id"
 
 IDENTITIES = {
     "id": lambda id, body: id,
@@ -76,6 +77,7 @@ MISMATCH = {"fault": "FingerprintMismatch"}
 GUARDS = {
     "mismatch": Guard(**MISMATCH, warning=OTHER_KEY),
     "mismatch-with-body": Guard(**MISMATCH, options=("--body", "FILE")),
+    "mismatch-with-partition-key": Guard(**MISMATCH, options=("--partition-key", "order-17"), warning=OTHER_KEY),
     "mismatch-with-id": Guard(**MISMATCH, options=("--new-id", "chosen")),
     "placeholder": Guard(id="00000000-0000-0000-0000-000000000000", fault="", keeps_key=False),
     "identity-parses-id": Guard(identity=lambda message: (body_of(message)["tenant"], UUID(message.message_id))),
@@ -86,8 +88,9 @@ GUARDS = {
     "metadata": Guard(identity=lambda message: message.metadata["MessageId"], warning=OTHER_KEY, keeps_key=False),
     "detecting": Guard(),
     "edited": Guard(options=("--body", "FILE")),
-    "renamed": Guard(options=("--new-id", "chosen"), keeps_key=False),
+    "renamed": Guard(options=("--new-id", "chosen"), warning=OTHER_KEY, keeps_key=False),
 }
+DETECTING = ("detecting", "hashes-id", *(f"{name}-detecting" for name in IDENTITIES))
 
 app = IdempotentApp(
     database="shop",
@@ -95,7 +98,7 @@ app = IdempotentApp(
         {
             "queues": {f"once-{name}": {"duplicateDetectionHistoryTimeWindow": None} for name in (*IDENTITIES, *GUARDS)}
             | {f"queue-{name}": {"duplicateDetectionHistoryTimeWindow": None} for name in IDENTITIES}
-            | {"once-detecting": {"duplicateDetectionHistoryTimeWindow": "PT10M"}}
+            | {f"once-{name}": {"duplicateDetectionHistoryTimeWindow": "PT10M"} for name in DETECTING}
             | {"once-sessions": {"requiresSession": True}, "once-text": {}, "once-sdk": {}}
         }
     ),
@@ -123,6 +126,8 @@ def declare_once(name, identity, first=Guard.first, trigger=None):
     def fingerprint(message):
         if world.fault == "Malformed":
             raise ValueError
+        if name == "hashes-id":
+            return message.message_id
         return message.get_body() if name.startswith(("mismatch", *IDENTITIES)) else b""
 
     def refund(message):
@@ -147,7 +152,8 @@ def declare_once(name, identity, first=Guard.first, trigger=None):
 
 for name, identity in IDENTITIES.items():
     declare_consumers(name, identity)
-    declare_once(name, lambda message, identity=identity: identity(message.message_id, body_of(message)))
+    for function in (name, f"{name}-detecting"):
+        declare_once(function, lambda message, identity=identity: identity(message.message_id, body_of(message)))
 for name, guard in GUARDS.items():
     declare_once(name, guard.identity, guard.first)
 for name, identity in {"storage-field": by_field, "storage-id": lambda message: message.id}.items():
@@ -157,6 +163,7 @@ for name, has_sessions in {"sessions": True, "text": False}.items():
         "message", "ServiceBusConnection", f"once-{name}", is_sessions_enabled=has_sessions
     )
     declare_once(name, by_field, trigger=trigger)
+declare_once("hashes-id", by_field)
 declare_once("sdk", lambda message: message.message_id)
 app.get_functions()
 
@@ -210,6 +217,17 @@ class OnceQueue(Refunds, routes.OnceQueue):
         return world.runs[self.name.removeprefix("once-")]
 
 
+class DetectingQueue(OnceQueue):
+    """A queue with duplicate detection. Its producer sends each copy after the detection window."""
+
+    def __init__(self, hotel, name):
+        super().__init__(hotel, f"{name}-detecting")
+
+    async def send(self):
+        self.hotel.bus.advance(601)
+        await super().send()
+
+
 class Parked(OnceQueue):
     command = "parked"
 
@@ -230,8 +248,15 @@ class Parked(OnceQueue):
         (Hub, "hub", "Refused"),
         (Webhook, "webhook", "Refused"),
         (OnceQueue, "once", "Crash"),
+        (DetectingQueue, "once", "Crash"),
     ],
-    ids=["dead letter", "parked event", "parked webhook event", "dead letter of a once function"],
+    ids=[
+        "dead letter",
+        "parked event",
+        "parked webhook event",
+        "dead letter of a once function",
+        "the same with duplicate detection",
+    ],
 )
 async def test_two_failed_copies_and_the_next_copy_run_once(hotel, route, kind, fault, identity):
     name = f"{kind}-{identity}"
@@ -239,16 +264,65 @@ async def test_two_failed_copies_and_the_next_copy_run_once(hotel, route, kind, 
     world.fault = fault
     await source.send()
     await source.send()
-    assert await source.work() == 0
+    assert (await source.work(), len(await source.failed())) == (0, 1 if route is Webhook else 2)
 
     async with EventHubs.serving({"eventHubs": {name: {"partitionCount": 1, "messageRetention": "P1D"}}}) as hubs:
         hotel.cli.settings["EventHubConnection"] = hubs.connection_string
-        assert await source.resubmit() == ""
+        warnings = await source.resubmit()
+    assert OTHER_ID in warnings if route is DetectingQueue and identity != "field" else warnings == ""
     assert await source.work() == 1
 
     await source.send()
     assert await source.work() == 1
     assert await source.failed() == []
+
+
+@pytest.mark.parametrize(
+    ("name", "options", "warning"),
+    [
+        ("id", (), ""),
+        ("id", ("--new-id", "chosen"), OTHER_KEY),
+        ("metadata", ("--new-id", "chosen"), OTHER_KEY),
+        ("id-detecting", (), OTHER_ID),
+        ("id-detecting", ("--new-id", "chosen"), OTHER_KEY),
+        ("field-detecting", (), ""),
+        ("field-detecting", ("--new-id", "chosen"), ""),
+        ("hashes-id", (), OTHER_ID),
+    ],
+)
+async def test_a_dead_letters_new_id_or_key_is_announced_before_it_is_sent(hotel, name, options, warning):
+    source = OnceQueue(hotel, f"once-{name}")
+    world.fault = "Crash"
+    await source.send()
+    world.fault = ""
+
+    resubmit = ("dead-letters", "resubmit", "--all", *options)
+    rehearsal = await hotel.cli.json(*resubmit, "--dry-run")
+    assert [warning in text for text in rehearsal["warnings"]] == ([True] if warning else [])
+    assert (await hotel.cli.json(*resubmit, *WHY))["warnings"] == rehearsal["warnings"]
+
+    [copy] = await hotel.queued(source.name)
+    assert copy.message_id == ID or f"as {copy.message_id}." in rehearsal["results"][0]["detail"]
+
+    hotel.bus.advance(601)
+    await source.send()
+    assert await source.work() == (2 if warning == OTHER_KEY else 1)
+    assert await Parked(hotel, source.name).failed() == []
+
+
+async def test_the_second_dead_letter_with_one_id_is_not_sent_once_the_first_has_run(hotel):
+    source = DetectingQueue(hotel, "once-id")
+    world.fault = "Crash"
+    await source.send()
+    await source.send()
+    world.fault = ""
+
+    first, second = [message["name"] for message in await source.failed()]
+    await hotel.cli.json("dead-letters", "resubmit", first, *WHY)
+    await source.drain()
+    report = await hotel.cli.json("dead-letters", "resubmit", second, *WHY, code=1)
+    assert "Its key is finished" in report["results"][0]["detail"]
+    assert (await source.work(), await hotel.queued(source.name)) == (1, [])
 
 
 @pytest.mark.parametrize(("reason", "identity", "row"), list(product(REASONS, IDENTITIES, ("new", "earlier"))))
@@ -315,9 +389,11 @@ async def test_messages_that_inherit_a_copys_properties_have_their_own_keys(hote
     assert (await receiver.work(), await consumer.work()) == (2, 2)
 
 
-@pytest.mark.parametrize("second_fault", ["Uncertain", "Crash"])
-async def test_a_copy_that_fails_too_still_finishes_the_original_key(hotel, second_fault):
-    source = Parked(hotel, "once-tuple")
+@pytest.mark.parametrize(
+    ("name", "second_fault"), [("tuple", "Uncertain"), ("tuple", "Crash"), ("tuple-detecting", "Crash")]
+)
+async def test_a_copy_that_fails_too_still_finishes_the_original_key(hotel, name, second_fault):
+    source = Parked(hotel, f"once-{name}")
     world.fault = "Uncertain"
     await source.send()
     await source.free_key()
@@ -327,16 +403,24 @@ async def test_a_copy_that_fails_too_still_finishes_the_original_key(hotel, seco
     await source.drain()
     await source.free_key()
     await (source if second_fault == "Uncertain" else OnceQueue(hotel, source.name)).resubmit()
+    assert await source.work() == 1
+
+    hotel.bus.advance(601)
     await source.send()
     assert await source.work() == 1
 
 
-async def test_a_corrected_message_runs_although_other_content_has_taken_its_key_since(hotel):
+async def test_a_correction_does_not_run_beside_the_producers_until_they_have_been_compared(hotel, tmp_path):
     source = Parked(hotel, "once-id")
     world.fault = "Malformed"
     await source.send()
     world.fault = ""
     await source.send(OTHER_BODY)
+
+    (file := tmp_path / "body.json").write_text(json.dumps(BODY | {"cents": 7}))
+    await source.resubmit("--body", file)
+    assert await source.work() == 1
+    assert [message["reason"] for message in await source.failed()] == ["FingerprintMismatch"]
 
     assert OTHER_KEY in await source.resubmit()
     assert (await source.work(), await source.failed()) == (2, [])
