@@ -1,10 +1,13 @@
-"""Tests that a message resubmitted by an operator keeps its original id and is processed by only one consumer."""
+"""Tests that a message resubmitted by an operator reads like its original, and is processed by only one consumer."""
 
+import json
 from dataclasses import replace
 from types import MappingProxyType
 
+import pytest
+
 from shared.transports.cloud_events import deliveries_in, in_binary
-from shared.transports.resubmission import is_for, sent_again
+from shared.transports.resubmission import SYSTEM_PROPERTIES, is_for, sent_again
 from tests.support import examples
 
 LIMIT = 1_000_000
@@ -35,3 +38,59 @@ def test_a_cloud_event_resubmitted_in_binary_mode_is_the_same_delivery() -> None
     # Both kinds of property belong to the message that carries the event.
     assert replace(again, properties=event.properties, system_properties=event.system_properties) == event
     assert again.attributes == event.attributes
+
+
+@pytest.mark.parametrize(
+    ("header", "value", "is_kept"),
+    [
+        ("ce_subject", "7", True),
+        ("ce_subject", 7, False),
+        ("ce_id", 1, False),
+        ("CE-Type", "Other", False),
+        ("cloudEvents:rank", 3, True),
+        ("ce_rank", 4, False),
+        ("ce_datacontenttype", "application/json", True),
+        ("ce_unset", None, True),
+    ],
+)
+def test_a_header_that_repeats_an_attribute_is_kept_unless_it_would_change_the_event(header, value, is_kept) -> None:
+    attributes = {"specversion": "1.0", "id": "1", "source": "/shop", "type": "Sold", "subject": "7", "rank": 3}
+    body = json.dumps(attributes | {"datacontenttype": "application/json", "data": {}}).encode()
+    [event] = deliveries_in(examples.delivery(body, properties={header: value}))
+
+    [again] = deliveries_in(in_binary(event))
+    assert (again.message_id, again.meaning, again.attributes) == ("1", ("Sold", "7"), event.attributes)
+    assert (header in again.properties) == is_kept
+
+
+POSITIONS_AND_TIMES = (
+    "x-opt-sequence-number x-opt-offset SequenceNumber Offset OffsetString x-opt-enqueued-time EnqueuedTimeUtc"
+)
+IDS_AND_ENVELOPE = "message-id correlation-id user-id subject content-type x-opt-partition-key PartitionKey"
+CARRIED = {
+    "a producer's values": (
+        '{"x-opt-kafka-key": "aw==", "tags": [1, "a"]}',
+        {"x-opt-kafka-key": "aw==", "tags": [1, "a"]},
+    ),
+    "a copy from 0.12.0": (
+        '{"iothub-enqueuedtime": 17, "dt-subject": "a"}',
+        {"iothub-enqueuedtime": 17, "dt-subject": "a"},
+    ),
+    "a value of the broker": ('{"x-opt-publisher": "other"}', {}),
+    "positions and times": (json.dumps(dict.fromkeys(POSITIONS_AND_TIMES.split(), 1)), {}),
+    "ids and the envelope": (json.dumps(dict.fromkeys(IDS_AND_ENVELOPE.split(), "a")), {}),
+    "nested values": ('{"a": {"base64": "?"}, "b": [[]], "c": 1}', {"c": 1}),
+    "deep nesting": ("[" * 100_000, {}),
+    "too many digits": (f'{{"a": {"1" * 5_000}}}', {}),
+    "an array": ('[["a", 1]]', {}),
+    "null": ("null", {}),
+    "no JSON": ("{", {}),
+    "no text": (7, {}),
+}
+
+
+@pytest.mark.parametrize(("carried", "supplied"), CARRIED.values(), ids=CARRIED)
+def test_a_sender_can_supply_only_absent_system_properties_and_no_position_or_id(carried, supplied) -> None:
+    from_broker = {"x-opt-publisher": "gate-2"}
+    message = examples.delivery(properties={SYSTEM_PROPERTIES: carried}, system_properties=from_broker)
+    assert deliveries_in(message) == (replace(message, system_properties=from_broker | supplied),)
