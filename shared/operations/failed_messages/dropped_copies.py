@@ -16,7 +16,8 @@ from ...transports.service_bus import SubscriptionConsumer
 from ..environment.services import Services, is_missing_entity
 from ..errors import Gaps, InvalidRequest
 from .dead_letters import DeadLetters
-from .identification import entity_of
+from .identification import entity_of, versions_of
+from .prediction import Advice, Prediction
 from .redelivery import Copy
 
 KEPT = "The audit trail keeps the original."
@@ -41,12 +42,27 @@ def risk_from_rules(topology: Topology, declared: Declared, copy: Copy) -> str:
     return f"The copy differs in {names}, which the subscription's rules read, so Service Bus may drop it. {KEPT}"
 
 
-def note_versions(declared: Declared, gaps: Gaps) -> None:
-    """Note that a copy whose handler has `versions=` may be dropped as stale.
+class VersionsNote:
+    """Notes that the copies for one consumer may be dropped as stale, if their handlers have `versions=`.
 
-    This is no warning, because the app has asked for stale messages to be dropped.
+    This is no warning, because the app has asked for stale messages to be dropped. It is left out if the app reads any
+    of the copies differently from its original, because the note could then be untrue.
     """
-    gaps.note(f"{declared.consumer.name} drops a copy as stale if it has already applied a newer version.")
+
+    def __init__(self, declared: Declared) -> None:
+        self._declared = declared
+        self._has_versions = False
+        self._is_reliable = True
+
+    def consider(self, copy: Copy, prediction: Prediction) -> None:
+        if prediction.advice is Advice.SEND:
+            self._has_versions = self._has_versions or bool(versions_of(self._declared, copy.delivery))
+            self._is_reliable = self._is_reliable and not prediction.is_read_differently
+
+    def report(self, gaps: Gaps) -> None:
+        if self._has_versions and self._is_reliable:
+            name = self._declared.consumer.name
+            gaps.note(f"{name} drops a copy as stale if it has already applied a newer version.")
 
 
 async def check_successor(services: Services, successor: Declared, gaps: Gaps) -> None:

@@ -1,4 +1,4 @@
-"""A repair says before it acts that a copy may be dropped, or that a call is made again."""
+"""A repair says before it acts that a copy may be dropped or overwrite data, or that a call is made again."""
 
 import asyncio
 import base64
@@ -7,6 +7,7 @@ import json
 import os
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
+from datetime import UTC, datetime, timedelta
 
 import azure.functions as func
 import pytest
@@ -14,6 +15,7 @@ from azure.servicebus import ServiceBusMessage
 from azure.storage.queue.aio import QueueServiceClient
 
 from local.event_hubs import EventHubs
+from local.event_hubs.encoding import MAX_PUBLICATION_SIZE
 from local.service_bus import ServiceBus
 from shared.app.once.messages import key_of, to_park
 from shared.idempotency import Delivery, Reason
@@ -26,6 +28,7 @@ from shared.parking.storage_account import API_VERSION
 from shared.transports.parking import ParkedEvent, Position
 from tests.operations.environment.test_exported_connections import clean_shell, select_azd_environment, write_settings  # noqa: F401
 from tests.operations.risks_app import Crash, app, print_label
+from tests.support import parked
 from tests.support.console import console_for, value_of
 from tests.support.hotel import booking
 from tests.support.hotel_failures import leases_ended  # noqa: F401
@@ -38,6 +41,7 @@ CHARGED = booking("1", fault="Unaccounted")
 REFUSED = booking("1", fault="Refused")
 STORAGE = "AzureWebJobsStorage"
 AGAIN = "these calls are made again: charge"
+OTHER_VERSION = "gets another version,"
 
 
 @dataclass
@@ -101,8 +105,14 @@ async def charged_by_a_removed_consumer(hotel):
 
 async def park(hotel, event):
     await hotel.services.runtime.parking.park(event)
-    [parked] = (await hotel.cli.json("parked", "list"))["messages"]
-    return parked["name"]
+    [listed] = (await hotel.cli.json("parked", "list"))["messages"]
+    return listed["name"]
+
+
+def hub_event(hub, **fields):
+    """Return an event that the hub's consumer has rejected a minute ago."""
+    enqueued_at = datetime.now(UTC) - timedelta(minutes=1)
+    return parked.event(consumer=hub, hub=hub, source=hub, enqueued_at=enqueued_at, **{"body": REFUSED} | fields)
 
 
 async def charged_event(hotel):
@@ -206,12 +216,25 @@ def left_behind(to):
     return arrange
 
 
-async def older_version(hotel):
-    return Repair("dead-letters", await dead_letter(hotel, "counted"))
-
-
 async def older_version_in_a_session(hotel):
     return await block(hotel, ServiceBusMessage(REFUSED, message_id="m"), queue="serial")
+
+
+def rejected_in(queue, **fields):
+    async def arrange(hotel):
+        return Repair("dead-letters", await dead_letter(hotel, queue, **fields))
+
+    return arrange
+
+
+async def version_from_the_time_in_a_session(hotel):
+    await hotel.deliver(REFUSED, "m", "clocked", session_id="1", enqueued_at=datetime.now(UTC))
+    await dead_letter(hotel, "clocked", session_id="1")
+    return Repair("sessions", "clocked:1")
+
+
+async def state_from_the_time(hotel):
+    return Repair("parked", await park(hotel, hub_event("prices")))
 
 
 async def ignored_in_a_session(hotel):
@@ -248,22 +271,29 @@ CASES = {
     "a rule in a session": (session_with_a_rule, WARNING, "differs in sys.MessageId,"),
     "a successor that is not deployed": (left_behind("bookings"), NOTE, "Copies go to bookings. They wait"),
     "a successor's rules": (left_behind("regions/s"), NOTE, "rules do not select"),
-    "an older version": (older_version, NOTE, "drops a copy as stale"),
+    "an older version": (rejected_in("counted"), NOTE, "drops a copy as stale"),
     "an older version in a session": (older_version_in_a_session, NOTE, "drops a copy as stale"),
     "an older version of a webhook": (older_webhook, NOTE, "drops a copy as stale"),
+    "a key from the position": (rejected_in("numbered"), WARNING, "gets another key,"),
+    "a once key from the position": (rejected_in("tickets"), WARNING, "may run under another key"),
+    "a version from the time": (rejected_in("timed", subject="Booked"), WARNING, OTHER_VERSION),
+    "a version from the time in a session": (version_from_the_time_in_a_session, WARNING, OTHER_VERSION),
+    "a latest state from the time": (state_from_the_time, WARNING, OTHER_VERSION),
     "an ignored type in a session": (ignored_in_a_session, WARNING, "Its type is ignored"),
 }
 RISKS = ("made again", "given up", "may drop", "Warning")
+REASSURANCES = ("drops a copy as stale", "unless a newer version")
 
 
 @pytest.fixture(autouse=True)
 async def services(hotel, azurite, monkeypatch):
-    """Add a hub and the Storage queues. No app reads the copies, so a repair of a session does not wait for it."""
+    """Add the hubs and the Storage queues. No app reads the copies, so a repair of a session does not wait for it."""
     monkeypatch.setattr(session_repair, "_MAX_STALL", 0)
     monkeypatch.setenv(STORAGE, azurite)
     names = ("labels", "labels-poison", "scans", "scans-poison")
+    hub = {"partitionCount": 1, "messageRetention": "P1D"}
     async with (
-        EventHubs.serving({"eventHubs": {"doors": {"partitionCount": 1, "messageRetention": "P1D"}}}) as hubs,
+        EventHubs.serving({"eventHubs": dict.fromkeys(("doors", "gates", "prices"), hub)}) as hubs,
         QueueServiceClient.from_connection_string(azurite, api_version=API_VERSION) as queues,
     ):
         hotel.cli.settings["EventHubConnection"] = hubs.connection_string
@@ -287,6 +317,7 @@ async def assert_told(hotel, outputs, kind, text):
     for output in outputs:
         assert text in " ".join(output.split())
         assert kind != SAFE or not any(risk in output for risk in RISKS)
+        assert text != OTHER_VERSION or not any(claim in output for claim in REASSURANCES)
 
     sent = await resubmissions(hotel)
     assert len(sent) == (kind != SKIPPED)
@@ -363,6 +394,64 @@ async def test_a_copy_may_be_stale_only_if_its_own_handler_has_versions(hotel, s
     for command in (["sessions", "repair", session], ["dead-letters", "resubmit", "--all"]):
         ran = await hotel.cli(*command, "--dry-run")
         assert (ran.code, "drops a copy as stale" in ran.out) == (0, is_noted)
+
+
+async def test_only_the_handler_that_reads_the_brokers_time_is_warned_of_and_nothing_reassures_beside_it(hotel):
+    counted, booked = [
+        await dead_letter(hotel, "timed", subject=kind, message_id=kind) for kind in ("Counted", "Booked")
+    ]
+
+    alone = await hotel.cli.json("dead-letters", "resubmit", counted, "--dry-run")
+    assert (alone["warnings"], "drops a copy as stale" in " ".join(alone["notes"])) == ([], True)
+
+    both = await hotel.cli.json("dead-letters", "resubmit", counted, booked, "--dry-run")
+    [warning] = both["warnings"]
+    assert warning.startswith(f"{booked}: The copy {OTHER_VERSION}")
+    assert "drops a copy as stale" not in " ".join(both["notes"])
+
+
+async def test_an_event_is_warned_of_only_if_its_partition_reads_a_system_property_that_its_copy_cannot_keep(hotel):
+    positions = {
+        "x-opt-sequence-number": 41,
+        "SequenceNumber": 41,
+        "Offset": 0,
+        "x-opt-offset": "0",
+        "OffsetString": "1:0",
+    }
+    times = {"x-opt-enqueued-time": "2026-01-31T12:00:00+00:00", "EnqueuedTimeUtc": "2026-01-31T12:00:00"}
+    envelope = {"message-id": "m5", "subject": "Outer", "content-type": "application/cloudevents+json"}
+    lost = positions | times | envelope
+    kept = {
+        "x-opt-kafka-key": "dGlsbC00",
+        "iothub-connection-device-id": "d1",
+        "correlation-id": "c1",
+        "PartitionKey": "p",
+    }
+    for name in lost | kept:
+        fields = {"meaning": ("Opened", ""), "properties": {"reads": name}, "system_properties": lost | kept}
+        await hotel.services.runtime.parking.park(hub_event("gates", message_id=name, **fields))
+
+    ids = {each["name"]: each["message_id"] for each in (await hotel.cli.json("parked", "list"))["messages"]}
+    results = (await hotel.cli.json("parked", "resubmit", "--all", "--dry-run"))["results"]
+    assert {ids[each["name"]] for each in results if "gets another partition," in each["detail"]} == lost.keys()
+
+
+@pytest.mark.parametrize(
+    ("bytes_left", "preview", "outcome"), [(0, "skipped", "skipped"), (350, "resubmitted", "failed again")]
+)
+async def test_a_copy_that_outgrows_its_hub_stays_parked_and_the_others_are_sent(hotel, bytes_left, preview, outcome):
+    """A dry run does not count the bytes that encode the properties."""
+    key = "k" * (MAX_PUBLICATION_SIZE - bytes_left)
+    numbers = {f"n{number}": number for number in range(30)}
+    large = {"message_id": "large", "system_properties": {"x-opt-kafka-key": key}, "properties": numbers}
+    for number, fields in enumerate([{"message_id": "before"}, large, {"message_id": "after"}]):
+        await hotel.services.runtime.parking.park(hub_event("doors", sequence_number=number, **fields))
+
+    for options, expected in ((["--dry-run"], preview), (WHY, outcome)):
+        results = (await hotel.cli("parked", "resubmit", "--all", *options, "--json")).json["results"]
+        assert [each["outcome"] for each in results] == ["resubmitted", expected, "resubmitted"]
+    assert "the original's system properties" in results[1]["detail"]
+    assert [each["message_id"] for each in (await hotel.cli.json("parked", "list"))["messages"]] == ["large"]
 
 
 async def test_a_warning_is_not_lost_among_many_results(hotel, monkeypatch):

@@ -17,7 +17,7 @@ from ...audit.trail import Audit
 from ...environment.services import Services
 from ...errors import Gaps, gather
 from ...failed_messages.dead_letters import DeadLetters, Feed
-from ...failed_messages.dropped_copies import KEPT
+from ...failed_messages.dropped_copies import KEPT, VersionsNote
 from ...failed_messages.identification import deliveries_of, is_ignored, versions_of
 from ...failed_messages.lock_errors import NotOpened
 from ...failed_messages.model import RESUBMITTED, FailedMessage, OpenMessage
@@ -59,9 +59,9 @@ class SessionLetters:
         """Without `audit`, nothing is sent or removed."""
         self.source = source
         self.sent: dict[str, FailedMessage] = {}
-        self.has_sent_versions = False
         self._services = services
         self._declared = services.consumers[feed.consumer]
+        self.versions_note = VersionsNote(self._declared)
         self._feed = feed
         self._redelivery = redelivery
         self._audit = audit
@@ -123,11 +123,10 @@ class SessionLetters:
         for copy in copies:
             self.sent[copy.name] = copy.original.failed
             self._send_numbers[copy.name] = len(self.sent)
-            self.has_sent_versions |= bool(versions_of(self._declared, copy.delivery))
         return obstacle
 
     async def _foresee(self, copy: Copy, predicted: Prediction) -> None:
-        """Record it if a copy may not be applied, or may be applied twice."""
+        """Record it if a copy may not be applied, may be applied twice, or may overwrite newer data."""
         declared = self._declared
         deliveries = deliveries_of(declared, copy.delivery)
         sending = Prediction(Advice.SEND, "", has_no_marker=predicted.has_no_marker)
@@ -136,6 +135,7 @@ class SessionLetters:
             prediction = prediction.with_risk(_IGNORED)
         if len(deliveries) > 1:  # An awaited message is never dropped as given up, but another event of its batch is.
             prediction = prediction.with_risk(await SessionOrder(declared).risk_from_giving_up(deliveries))
+        self.versions_note.consider(copy, prediction)
         if prediction.risk:
             self._at_risk[copy.name] = Result.of(copy.name, prediction)
 

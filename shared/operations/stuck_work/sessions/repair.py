@@ -20,7 +20,6 @@ from ...environment.renames import caveat_for
 from ...environment.services import Services
 from ...errors import Gaps, InvalidRequest
 from ...failed_messages.dead_letters import DeadLetters
-from ...failed_messages.dropped_copies import note_versions
 from ...failed_messages.model import FailedMessage
 from ...failed_messages.other_readers import note_other_readers
 from ...failed_messages.redelivery import redelivery_to
@@ -132,8 +131,7 @@ class Repair:
             self.gaps.warn(caveat_for(self.services, declared.consumer.name))
         if letters.sent:
             note_other_readers(declared, self.gaps)
-        if letters.has_sent_versions:
-            note_versions(declared, self.gaps)
+        letters.versions_note.report(self.gaps)
         for warning in letters.warnings:
             self.gaps.warn(warning)
 
