@@ -118,12 +118,8 @@ ALLOWED = [
         "How Capture writes it is unconfirmed.",
         "binary id",
     ),
-    Allowed(
-        "Capture|Harness",
-        "hub",
-        rf"{OFFSET}|system_properties\[PartitionKey\]",
-        "No key may use an offset, and `partition_key` has the key.",
-    ),
+    Allowed("Capture|Harness", "hub", OFFSET, "A key must not use an offset, whose format changes in a failover."),
+    Allowed("Harness", "hub", r"system_properties\[PartitionKey\]", "`partition_key` has it."),
     Allowed("Harness", ".*", f"{TIME}|{NUMBER}", "It has its own clock and positions."),
     Allowed(
         "Harness", "queue", r"system_properties\[(to|reply-to.*)\]", "Its `system_properties=` is only for events."
