@@ -38,6 +38,8 @@ class Attributes(Mapping[str, str]):
 
 
 NO_ATTRIBUTES = Attributes()
+POSITIONS = ("x-opt-sequence-number", "x-opt-offset", "SequenceNumber", "Offset", "OffsetString")
+"""The system properties that hold a message's position, by their AMQP names and by those that the host adds."""
 
 
 class _KeepsParsed:

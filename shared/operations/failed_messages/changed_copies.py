@@ -11,11 +11,11 @@ from typing import Any
 
 from ...app import Declared
 from ...idempotency import DeduplicationKey, Delivery, LatestStateConsumer
+from ...idempotency.identity.delivery import POSITIONS
 from ...idempotency.identity.named import named_partition
 from ...idempotency.ordering.versions import version_or_time
 from ...transports.cloud_events import with_attributes
 from ...transports.event_hubs import StreamConsumer
-from ...transports.resubmission import POSITIONS
 from ..environment.app_code import AppCode
 from .identification import deliveries_of, entity_of
 from .prediction import Advice, Prediction
