@@ -310,19 +310,21 @@ async def test_a_dead_letters_new_id_or_key_is_announced_before_it_is_sent(hotel
     assert await Parked(hotel, source.name).failed() == []
 
 
-async def test_the_second_dead_letter_with_one_id_is_not_sent_once_the_first_has_run(hotel):
-    source = DetectingQueue(hotel, "once-id")
+@pytest.mark.parametrize(("name", "code"), [("id-detecting", 1), ("hashes-id", 0)])
+async def test_a_dead_letter_whose_key_is_finished_is_skipped_only_if_the_key_reads_its_id(hotel, name, code):
+    source = OnceQueue(hotel, f"once-{name}")
     world.fault = "Crash"
     await source.send()
+    hotel.bus.advance(601)
     await source.send()
     world.fault = ""
 
     first, second = [message["name"] for message in await source.failed()]
     await hotel.cli.json("dead-letters", "resubmit", first, *WHY)
     await source.drain()
-    report = await hotel.cli.json("dead-letters", "resubmit", second, *WHY, code=1)
-    assert "Its key is finished" in report["results"][0]["detail"]
-    assert (await source.work(), await hotel.queued(source.name)) == (1, [])
+    report = await hotel.cli.json("dead-letters", "resubmit", second, *WHY, code=code)
+    assert ("Its key is finished" in report["results"][0]["detail"]) == bool(code)
+    assert (await source.work(), await Parked(hotel, source.name).failed()) == (1, [])
 
 
 @pytest.mark.parametrize(("reason", "identity", "row"), list(product(REASONS, IDENTITIES, ("new", "earlier"))))
