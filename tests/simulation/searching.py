@@ -10,9 +10,9 @@ CONTENDED_SCHEDULES = 600
 """These families have longer runs."""
 
 
-def searches(*families: str) -> list[tuple[str, int]]:
-    """Family and seed of each search."""
-    return [(family, seed) for family in families for seed in range(1, SHARES[family] + 1)]
+def further_searches(families: tuple[str, ...]) -> list[tuple[str, int]]:
+    """Return the family and seed of each search after a family's first."""
+    return [(family, seed) for family in families for seed in range(2, SHARES[family] + 1)]
 
 
 def nothing_is_found(family: str, seed: int) -> None:
