@@ -1,16 +1,14 @@
 """Defines the next step that is suggested to an operator, and the wording that several tasks share."""
 
-from dataclasses import KW_ONLY, dataclass, replace
+from dataclasses import KW_ONLY, dataclass, field, replace
 
 WHY = ("--why", "REASON")
-ONLY_CLEARS = "Resubmitting only clears the list."
 NO_LONGER_NEEDED = "If the message is no longer needed, discard it."
 IRREVERSIBLE = "This cannot be undone."
 OUT_OF_ORDER = (
     "Later messages of its session may have been processed. Check in the session's history that it can still be "
     "applied, and discard it if not."
 )
-NOT_AWAITED = f"If its session is still blocked, repair that instead. {OUT_OF_ORDER}"
 CRASH_USES_DELIVERIES = (
     "A crash of the worker can also use up the deliveries of healthy messages, so check the host's log, and allow "
     "at least 100 deliveries."
@@ -21,6 +19,7 @@ PROBABLY_FULL = (
     "The queue or topic is probably full. Dead letters count, including those of every subscription of a topic. "
     "Discard some first, because a resubmission sends its copy before it removes the dead letter."
 )
+_ONLY_CLEARS = "Resubmitting only clears the list."
 _IRREVERSIBLE_COMMANDS = (
     ("dead-letters", "discard"),
     ("parked", "discard"),
@@ -36,6 +35,8 @@ class Step:
 
     The first step must be harmless even if its advice is not read. A command that can double, lose or hide a message
     belongs in `otherwise`, after one that shows what the decision depends on.
+
+    A field with `repr=False` is left out of `--json`.
     """
 
     advice: str
@@ -60,11 +61,22 @@ class Step:
     """The arguments that take this step for every item that needs it, without naming any."""
     present: str = ""
     """The item's present state, if the cause that is stored with it no longer applies."""
+    is_edit: bool = field(default=False, repr=False)
+    """Whether the step resubmits a message with changes."""
+    only_clears: bool = field(default=False, repr=False)
+    """Whether the step resubmits a message that needs no more work, so that no copy is sent."""
+    is_irreversible: bool = field(default=False, repr=False)
+    """Whether the step cannot be undone, although other uses of its command are harmless."""
 
     @property
     def text(self) -> str:
-        warning = IRREVERSIBLE if self.arguments[:2] in _IRREVERSIBLE_COMMANDS else ""
-        return " ".join(filter(None, (self.caveat, self.facts, self.advice, warning)))
+        """The advice, with all that must be read before and after it."""
+        sentences = [self.caveat, self.facts, self.advice]
+        if self.only_clears:
+            sentences.append(_ONLY_CLEARS)
+        if self.is_irreversible or self.arguments[:2] in _IRREVERSIBLE_COMMANDS:
+            sentences.append(IRREVERSIBLE)
+        return " ".join(filter(None, sentences))
 
     @property
     def choices(self) -> list["Step"]:

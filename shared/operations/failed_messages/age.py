@@ -43,12 +43,17 @@ def doubt_about(owner: Consumes | Once, since: datetime | None, *, had_marker: b
     return Doubt.ID_REUSED if had_marker else None
 
 
-def doubt_about_failed(owner: Consumes | Once, message: FailedMessage, *, is_edited: bool = False) -> Doubt | None:
-    """Apply `doubt_about` to a failed message. An operator who edits a mismatch has found that it is no copy."""
+def doubt_about_failed(
+    owner: Consumes | Once, message: FailedMessage, *, ignores_mismatch: bool = False
+) -> Doubt | None:
+    """Apply `doubt_about` to a failed message.
+
+    `ignores_mismatch` is for an operator who compares a mismatch with the first message, or has edited it as no copy.
+    """
     is_mismatch = message.reason == Reason.FINGERPRINT_MISMATCH
     has_reused_id = is_mismatch and not is_version_conflict(message.reason, message.description)
     since = min(message.since, message.enqueued_at or message.since)
-    return doubt_about(owner, since, had_marker=has_reused_id and not is_edited)
+    return doubt_about(owner, since, had_marker=has_reused_id and not ignores_mismatch)
 
 
 def rules_out_doubt(marker: Marker) -> bool:

@@ -24,7 +24,7 @@ from ...search.resolver import MessageSearch
 from ...steps import Step
 from .awaited_letters import AwaitedLetters
 from .model import BlockedSession
-from .names import name_of, names_for, own_name_of
+from .names import is_session_name, name_of, names_for, own_name_of
 from .steps import AFTER_UNBLOCKING, going_on, without_letter
 
 BLOCKED = "blocked session"
@@ -243,22 +243,21 @@ async def by_names(services: Services, names: Sequence[str], *, may_be_open: boo
     The name of a dead letter is not tried, because `orders:1` can also be the name of another session. With
     `may_be_open`, the name of a session that is not blocked is left out, instead of being an error.
     """
-    prefixes = tuple(f"{consumer}:" for consumer in services.consumers)
-    are_names = all(name.startswith(prefixes) for name in names)
+    are_names = all(is_session_name(name, services.consumers) for name in names)
     blocked = await find(services, set(names) if are_names else None)
     by_name = defaultdict(list)
     for session in blocked:
         for name in names_for(session.address):
             by_name[name].append(session)
 
-    blocking = tuple(f"{consumer}:" for consumer in services.consumers if blocks(services, consumer))
+    blocking = [consumer for consumer in services.consumers if blocks(services, consumer)]
     search = MessageSearch(services, names)
     found = []
     for name in names:
         if name in by_name:
             found += by_name[name]
-        elif not (may_be_open and name.startswith(blocking)):
-            meant = await _by_message(search, [] if name.startswith(prefixes) else blocked, name)
+        elif not (may_be_open and is_session_name(name, blocking)):
+            meant = await _by_message(search, [] if is_session_name(name, services.consumers) else blocked, name)
             alike = by_name[name_of(meant.address)]
             found += (replace(session, risk=meant.risk) for session in alike if session.partition == meant.partition)
 

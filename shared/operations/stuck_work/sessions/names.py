@@ -8,6 +8,7 @@ the name that releases up to 0.10.0 gave it.
 blocked. A repair includes them, because that list can have their later messages.
 """
 
+from collections.abc import Iterable
 from urllib.parse import unquote
 
 from ....idempotency.ordering.backlog import Address
@@ -29,6 +30,11 @@ def own_name_of(address: Address) -> str:
 def names_for(address: Address) -> set[str]:
     """Return the arguments that select a list."""
     return {name_of(address), name_of(address.of_partition), own_name_of(address)}
+
+
+def is_session_name(name: str, consumers: Iterable[str]) -> bool:
+    """Whether an argument names a session of one of these consumers. Any other argument is the id of a message."""
+    return any(name.startswith(f"{consumer}:") for consumer in consumers)
 
 
 def meanings_of(consumer: str, name: str) -> list[Address]:

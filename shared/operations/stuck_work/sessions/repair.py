@@ -30,7 +30,7 @@ from . import blocked, steps
 from .awaited_letters import MissingVersion, lists_of, one_to_send
 from .letters import Obstacle, SessionLetters
 from .model import BlockedSession
-from .names import meanings_of, name_of, names_for
+from .names import is_session_name, meanings_of, name_of, names_for
 from .results import Repaired, Results
 
 _AHEAD = 100
@@ -137,9 +137,10 @@ class Repair:
 
     async def _open_sessions(self, names: Sequence[str], found: Sequence[BlockedSession]) -> list[Address]:
         """Return the sessions whose names fit none of the `found` ones. Any other name is the id of a message."""
-        prefixes = tuple(f"{consumer}:" for consumer in self.services.consumers)
         others = set(names).difference(*(names_for(session.address) for session in found))
-        return [await self._open_session(name) for name in sorted(others) if name.startswith(prefixes)]
+        return [
+            await self._open_session(name) for name in sorted(others) if is_session_name(name, self.services.consumers)
+        ]
 
     async def _open_session(self, name: str) -> Address:
         """Raise `InvalidRequest` unless this names a session that has opened. Such a session keeps its document."""

@@ -9,7 +9,7 @@ from ....idempotency.ordering.backlog import Address
 from ....idempotency.ordering.early_versions import EARLY_VERSION, waits_for
 from ....idempotency.ordering.missing import Entry, exact_label_of, label_of, naming, traits_of
 from ...failed_messages.model import FailedMessage
-from ...steps import IRREVERSIBLE, ONLY_CLEARS, WHY, Step, explaining, saving_body, unless_only_here
+from ...steps import WHY, Step, explaining, saving_body, unless_only_here
 from .model import BlockedSession
 
 AFTER_UNBLOCKING = "The session continues, and new messages overtake its failed ones, which stay dead-lettered."
@@ -24,7 +24,7 @@ _AFTER_MISSING_VERSION = (
     "arrived, have the producer send it before you repair."
 )
 _CORRECTING = "Change the code to accept it, and repair again. Or correct its body."
-_EDITS = frozenset({"--body", "--new-id", "--subject", "--partition-key", "--property"})
+_DISCARD = ("dead-letters", "discard")
 _JUST_RESUBMITTED = "If it was just resubmitted, check that the app is running, and wait."
 
 
@@ -73,7 +73,7 @@ def giving_up(session: str, first: Entry) -> Step:
         ("sessions", "unblock", session, *WHY),
     )
     arguments = ("sessions", "repair", session, "--without", exact_label_of(first), *WHY)
-    return Step(f"To continue without the first message, give it up. {IRREVERSIBLE}", arguments, unblocking)
+    return Step("To continue without the first message, give it up.", arguments, unblocking, is_irreversible=True)
 
 
 def going_on(session: str) -> Step:
@@ -116,7 +116,7 @@ def for_missing_version(session: str, letter: FailedMessage, step: Step, *, need
 
 def _replacing_body(advice: str, letter: FailedMessage, otherwise: Step | None = None) -> Step:
     arguments = _resubmitting(letter, "--body", "FILE")
-    return Step(advice, arguments, otherwise, preparation=saving_body("dead-letters", letter.name))
+    return Step(advice, arguments, otherwise, preparation=saving_body("dead-letters", letter.name), is_edit=True)
 
 
 def unreadable(session: str, first: Entry, letter: FailedMessage) -> Step:
@@ -159,19 +159,21 @@ def without_letter(session: str, address: Address, first: Entry) -> Step:
 
 def with_letter(session: str, first: Entry, letter: FailedMessage, step: Step) -> Step:
     """Return the step for a session. `step` is the one for `letter`, the dead letter of its first message."""
-    step = _without_discard(session, first, step)
-    arguments = [word for choice in step.choices for word in choice.arguments]
-    if _EDITS.intersection(arguments) and "--without" not in arguments:  # There may be no right edit.
-        step = step.or_else(giving_up(session, first))
+    give_up = giving_up(session, first)
+    if any(choice.arguments[:2] == _DISCARD for choice in step.choices):
+        step = _without_discard(step, give_up)
+    elif any(choice.is_edit or choice.is_irreversible for choice in step.choices):  # Such a copy may be wrong too.
+        step = step.or_else(give_up)
+
     if not only_resubmits(step, letter):
         return step
     if letter.reason == Reason.BLOCKED:
         return repairing(session, _ONLY_BLOCKED)
     if EARLY_VERSION in first and letter.reason == Reason.FAILED:  # An older instance leaves the field in place.
-        if_wrong = Step(f"If its own version is wrong, give it up. {IRREVERSIBLE}", giving_up(session, first).arguments)
+        if_wrong = replace(give_up, advice="If its own version is wrong, give it up.", otherwise=None)
         return replace(repairing(session, _AFTER_MISSING_VERSION), otherwise=if_wrong)
 
-    advice = step.advice.replace(ONLY_CLEARS, _PASSES_OVER)
+    advice = f"{step.advice} {_PASSES_OVER}" if step.only_clears else step.advice
     otherwise = step.otherwise
     if letter.reason == Reason.REFUSED and letter.was_resubmitted:
         advice = f"The handler refused it after it was resubmitted. {advice}"
@@ -191,12 +193,12 @@ def _without_its_change(session: str, first: Entry, letter: FailedMessage) -> St
     return _replacing_body(advice, letter, giving_up(session, first))
 
 
-def _without_discard(session: str, first: Entry, step: Step) -> Step:
+def _without_discard(step: Step, give_up: Step) -> Step:
     """Give the message up wherever `step` would discard it, because a discard leaves its session blocked."""
-    if step.arguments[:2] == ("dead-letters", "discard"):
-        advice = f"{step.advice} Giving it up discards it, and lets its session continue. {IRREVERSIBLE}"
-        return replace(step, advice=advice, arguments=giving_up(session, first).arguments)
-    return replace(step, otherwise=step.otherwise and _without_discard(session, first, step.otherwise))
+    if step.arguments[:2] == _DISCARD:
+        advice = f"{step.advice} Giving it up discards it, and lets its session continue."
+        return replace(step, advice=advice, arguments=give_up.arguments, is_irreversible=True)
+    return replace(step, otherwise=step.otherwise and _without_discard(step.otherwise, give_up))
 
 
 def only_resubmits(step: Step, letter: FailedMessage) -> bool:
@@ -226,6 +228,7 @@ def with_correction(session: BlockedSession, first: Entry, letter: FailedMessage
         _resubmitting(letter, "--body", "FILE"),
         step.otherwise,
         preparation=saving_body("dead-letters", "CORRECTION"),
+        is_edit=True,
     )
     looking = Step(
         "Look for a correction among the later messages. One with the same id, but a new identity in its body, waits "
