@@ -90,7 +90,7 @@ class Renderer:
 def explanation(error: InvalidRequest | ServiceUnavailable) -> tuple[int, str]:
     """Return the HTTP status code and the message that the console shows for an error."""
     if isinstance(error, InvalidRequest):
-        return HTTPStatus.CONFLICT, error.problem
+        return HTTPStatus.CONFLICT, error.text
     return HTTPStatus.SERVICE_UNAVAILABLE, f"{error} It is safe to try again."
 
 

@@ -13,12 +13,16 @@ from .text import with_arguments
 class InvalidRequest(Exception):
     """An argument or a setting is wrong. Running the same command again does not help.
 
-    `arguments` are the command or options that do what `problem` advises. The console shows only `problem`.
+    `arguments` are the command or options that follow the `advice`. If there is a `name`, `problem` continues the
+    sentence that begins with that name, as in "was not found."
     """
 
-    def __init__(self, problem: str, arguments: Sequence[str] = ()) -> None:
-        super().__init__(with_arguments(problem, arguments))
-        self.problem = problem
+    def __init__(self, problem: str, arguments: Sequence[str] = (), *, advice: str = "", name: str = "") -> None:
+        self.text = f"{name} {problem} {advice}".strip()
+        """The message without the arguments, which the console shows."""
+        super().__init__(with_arguments(self.text, arguments))
+        self.problem = f"It {problem}" if name else problem
+        """What is wrong, without the item's name and without the advice."""
         self.arguments = arguments
 
 

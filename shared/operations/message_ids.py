@@ -149,7 +149,7 @@ def prefix_in(id: str) -> str | None:
 def require_one(id: str, names: Collection[str]) -> None:
     """Raise `InvalidRequest` if `id` has matched several items. `names` are the names that tell them apart."""
     if len(names) > 1:
-        raise InvalidRequest(f"{id} is ambiguous. Use one of: {first_names(sorted(names), _MAX_LISTED)}.")
+        raise InvalidRequest(f"is ambiguous. Use one of: {first_names(sorted(names), _MAX_LISTED)}.", name=id)
 
 
 def _named_ids(record: MessageIds) -> set[tuple[str, str]]:

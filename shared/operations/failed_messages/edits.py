@@ -77,7 +77,7 @@ class Edit:
             name = declared.consumer.name
             problem = f"A new id has no effect: {name} does not identify this message by its message id."
             advice = "Edit what its identity reads." if options else "Ask the producer to send it again."
-            raise InvalidRequest(f"{problem} {advice}", options)
+            raise InvalidRequest(problem, options, advice=advice)
         if not message.meaning and (events := deliveries_in(message, len(message.body))) and events[0].meaning:
             return in_binary(replace(events[0], message_id=self.new_id))
         # Remove the `originalMessageId` property if the consumer would deduplicate by it instead of by the new id.

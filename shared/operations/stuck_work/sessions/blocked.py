@@ -148,7 +148,9 @@ async def unblock(services: Services, name: str, audit: Audit | None) -> Blocked
     found = await by_names(services, [name])
     named = [session for session in found if not (session.address.session_id and name == own_name_of(session.address))]
     if not named:
-        raise InvalidRequest(f"{name} is not blocked, but other sessions of its partition are.", ("sessions", "list"))
+        raise InvalidRequest(
+            "is not blocked, but other sessions of its partition are.", ("sessions", "list"), name=name
+        )
     if len({session.partition for session in named}) > 1:  # Partition `a/b`, and session `b` of partition `a`.
         problem = f"Two sessions are named {name}. Instead, give the id of a message that the right one waits for."
         raise InvalidRequest(problem, ("sessions", "list"))
