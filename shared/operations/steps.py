@@ -9,6 +9,11 @@ OUT_OF_ORDER = (
     "Later messages of its session may have been processed. Check in the session's history that it can still be "
     "applied, and discard it if not."
 )
+OTHER_READERS = (
+    "On a topic or hub, every other reader then repeats its work, unless it recognises the message. So send it there "
+    "only if all of them do, with the same message id, and after any duplicate detection window."
+)
+"""Follows advice to have a message sent again."""
 CRASH_USES_DELIVERIES = (
     "A crash of the worker can also use up the deliveries of healthy messages, so check the host's log, and allow "
     "at least 100 deliveries."

@@ -19,6 +19,7 @@ from azure.functions.servicebus import ServiceBusMessage
 from azure.servicebus.aio import ServiceBusClient
 from azure.storage.blob.aio import ContainerClient
 from azure.storage.queue.aio import QueueClient
+from pydantic import BaseModel
 
 from local.cosmos.service import Cosmos
 from local.service_bus import ServiceBus
@@ -36,7 +37,7 @@ from tests.support.terminal import WHY, Terminal, with_reason
 TOPOLOGY = {
     "database": "shop",
     "queues": {"refunds": {}},
-    "topics": {"news": {"subscriptions": {"notify": {}}}},
+    "topics": {"news": {"subscriptions": {"notify": {}, "billing": {}, "shipping": {}}}},
     "containers": {"keys": {"partitionKeyPath": "/owner"}},
 }
 
@@ -46,6 +47,10 @@ ID_FIELD = "id"
 
 class Crash(BaseException):
     pass
+
+
+class Order(BaseModel):
+    number: int
 
 
 def invoice_id(message):
@@ -92,7 +97,26 @@ def declare(runs):
     @app.once("notify", identity=invoice_id)
     def notify(message: func.ServiceBusMessage): ...
 
-    return app, {"mail": mail, "refund": refund, "item": ship, "pay": pay}
+    def work_on_order(task, message):
+        order = Order.model_validate_json(message.get_body())
+        work({"task": task, "order": order.number, "fail": task == "charge"})
+
+    @app.service_bus_topic_trigger("message", "Bus", "news", "billing")
+    @app.once("charge", identity=lambda message: message.message_id, in_doubt="stop_on_error")
+    def charge(message: func.ServiceBusMessage):
+        work_on_order("charge", message)
+
+    @app.once("charge-item", identity=lambda message: message.message_id, in_doubt="stop_on_error")
+    def charge_item(message):
+        work_on_order("charge", message)
+
+    @app.service_bus_topic_trigger("message", "Bus", "news", "shipping")
+    @app.once("dispatch", identity=lambda message: message.message_id)
+    def dispatch(message: func.ServiceBusMessage):
+        work_on_order("dispatch", message)
+
+    subscribers = {"charge": charge, "charge-item": charge_item, "dispatch": dispatch}
+    return app, {"mail": mail, "refund": refund, "item": ship, "pay": pay, **subscribers}
 
 
 @pytest.fixture
@@ -143,7 +167,12 @@ async def shop(azurite, tmp_path, monkeypatch):
             return [json.loads(str(each)) for each in messages]
 
         yield SimpleNamespace(
-            cli=Terminal(tmp_path, settings, "once_shop:app"), app=app, runs=runs, deliver=deliver, queued=queued
+            cli=Terminal(tmp_path, settings, "once_shop:app"),
+            app=app,
+            functions=functions,
+            runs=runs,
+            deliver=deliver,
+            queued=queued,
         )
         if app._runner:
             await asyncio.to_thread(app._runner.close)
@@ -260,7 +289,7 @@ async def test_a_finished_key_is_freed_only_as_a_correction(shop, name):
     await shop.deliver(name, id="a")
     assert len(shop.runs) == 1
 
-    assert "Send the message again" in (await shop.cli(*resolve, "--not-done", "--correct")).out
+    assert "Otherwise send it again. On a topic or hub" in (await shop.cli(*resolve, "--not-done", "--correct")).out
     await shop.deliver(name, id="a")
     assert len(shop.runs) == 2
     assert "correct" in {each["what"] for each in (await shop.cli.json("explain", "a"))["events"]}
@@ -326,6 +355,33 @@ async def test_only_a_body_that_was_saved_is_to_be_sent_again(shop, name, argume
         assert ("send it as its producer does" in advice) == is_saved
         assert ("may not have been saved" in advice) != is_saved
         assert is_saved or "--save-body" not in advice
+        assert "every other reader then repeats its work" in advice
+
+
+@pytest.mark.parametrize("billing", ["charge", "charge-item"], ids=["subscription", "helper of a batch"])
+async def test_the_advice_for_a_topics_message_does_not_repeat_the_other_readers_work(shop, tmp_path, billing):
+    async def publish(body, id):
+        message = ServiceBusMessage(body=body, message_id=id, application_properties={}, user_properties={})
+        for subscriber in ("dispatch", billing):
+            await asyncio.to_thread(shop.functions[subscriber], message)
+
+    async def next_step():
+        [group] = (await shop.cli.json("status", code=1))["groups"]
+        return group["next_step"]
+
+    with pytest.raises(TimeoutError):
+        await publish(Order(number=7).model_dump_json().encode(), "order-7")
+    not_done = (await next_step())["otherwise"]
+    await shop.cli.json(*with_reason(not_done["arguments"]))
+
+    step = await next_step()
+    file = tmp_path / "body.json"
+    shown = await shop.cli.json(*(file if word == "FILE" else word for word in step["arguments"]))
+    await publish(file.read_bytes(), shown["message_id"] if "same message id" in step["advice"] else "another-id")
+    await shop.cli.json(*with_reason(step["otherwise"]["arguments"]))
+
+    assert [run["task"] for run in shop.runs] == ["dispatch", "charge", "charge"]  # The first charge has failed.
+    assert (await shop.cli.json("status"))["groups"] == []
 
 
 @pytest.mark.parametrize("name", ["mail", "refund"])
