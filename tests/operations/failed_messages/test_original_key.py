@@ -420,6 +420,11 @@ async def test_a_correction_does_not_run_beside_the_producers_until_they_have_be
     await source.send(OTHER_BODY)
 
     (file := tmp_path / "body.json").write_text(json.dumps(BODY | {"cents": 7}))
+    [parked] = await source.failed()
+    for options, outcome in [((), "the function does not run"), (("--new-id", "other"), "is applied as well")]:
+        preview = await hotel.cli("parked", "resubmit", parked["name"], "--body", file, *options, "--dry-run")
+        assert outcome in preview.out
+
     await source.resubmit("--body", file)
     assert await source.work() == 1
     assert [message["reason"] for message in await source.failed()] == ["FingerprintMismatch"]
