@@ -196,6 +196,9 @@ BROKER_CASES = {
     "queues-stand-still": {
         "the app stops": ((30, 120), broker("SERVICEBUS", ALWAYS, BEFORE) + broker("EVENTHUB", [], ALWAYS)),
         "one message": ((15, 120), broker("SERVICEBUS", [1], [])),
+        "the last handler's event": (NEVER, broker("SERVICEBUS", [1, 2], [1])),
+        "the last handler's event, sent late": (NEVER, broker("SERVICEBUS", [1, 3], [1])),
+        "a quiet app stops": ((35, 120), broker("SERVICEBUS", [1, 2, 4], [1])),
         "read within ten minutes": (NEVER, broker("SERVICEBUS", [1], [9]) + broker("EVENTHUB", ALWAYS, [])),
     },
     "streams-stand-still": {
