@@ -27,6 +27,8 @@ This project defines that key, because Microsoft's connection strings have no en
 _TIMEOUT = 8.0
 """The timeout in seconds for one query, including the one to three seconds needed to get the user's token."""
 _ACCESS_DENIED = (HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN)
+_REFUSED = "access denied; a new role can take an hour"
+"""Source: Microsoft Learn, "Azure Monitor Log Analytics API errors"."""
 _CONNECTION = "APPLICATIONINSIGHTS_CONNECTION_STRING"
 
 type Row = Mapping[str, Any]
@@ -61,7 +63,7 @@ async def ask(services: Services, query: str, given: str = "") -> Sequence[Row]:
     except ClientAuthenticationError as error:
         raise NoTelemetry("access denied") from error
     except ClientResponseError as refusal:
-        raise NoTelemetry("access denied" if refusal.status in _ACCESS_DENIED else "no response") from refusal
+        raise NoTelemetry(_REFUSED if refusal.status in _ACCESS_DENIED else "no response") from refusal
     except (AzureError, ClientError, TimeoutError, TransientFailure) as error:
         raise NoTelemetry("no response") from error
     if not rows and _lacks_export(services.target):
@@ -88,6 +90,8 @@ async def _rows(endpoint: str, id: str, credential: AsyncTokenCredential | None,
         client_session(headers=headers, raise_for_status=True) as session,
         session.post(f"{endpoint}/v1/apps/{id}/query", json={"query": query}) as response,
     ):
+        if response.status == HTTPStatus.NO_CONTENT:  # The workspace has no data yet.
+            return []
         [table] = (await response.json())["tables"]
     names = [column["name"] for column in table["columns"]]
     return [dict(zip(names, row, strict=True)) for row in table["rows"]]

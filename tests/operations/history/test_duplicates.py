@@ -113,11 +113,12 @@ async def test_the_percentage_covers_all_outcomes_of_the_last_15_minutes(tmp_pat
     ("token", "status", "why"),
     [
         ("good", 200, "no deliveries"),
-        ("good", 403, "access denied"),
+        ("good", 204, "no deliveries"),
+        ("good", 403, "access denied; a new role can take an hour"),
         ("good", 503, "no response"),
         (None, 200, "needs `azd auth login` or `az login`"),
     ],
-    ids=["answered", "no right", "outage", "not signed in"],
+    ids=["answered", "no data yet", "no right", "outage", "not signed in"],
 )
 async def test_the_query_uses_the_users_token_and_a_failure_names_its_cause(
     api: Any, user: FakeCredential, token: str | None, status: int, why: str
