@@ -99,10 +99,16 @@ class ConsumerDeclaration:
         """Combine two declarations of one consumer. Raises `DeclarationError` unless they can share a source."""
         if other is self:
             return self
-        twice = f"The consumer {self.name!r} is declared twice. Give one of them another name=."
-        require((self.trigger, self.source, self.group) == (other.trigger, other.source, other.group), twice)
-        require(self.trigger not in (Trigger.HTTP, Trigger.TIMER), twice)
-        require(self.subjects and other.subjects, f"{twice} To share its source, give each handler its own subject=.")
+        twice = f"The consumer {self.name!r} is declared twice."
+        rename = f"{twice} Give one of them another name=."
+        require((self.trigger, self.source, self.group) == (other.trigger, other.source, other.group), rename)
+        require(self.trigger not in (Trigger.HTTP, Trigger.TIMER), rename)
+        require(
+            self.subjects and other.subjects,
+            f"{twice} If both handlers need every message, give each its own consumer group, subscription or queue. "
+            "To share the source, give each handler its own subject=.",
+        )
+
         parts = tuple(dict.fromkeys((*(self.parts or [self]), *(other.parts or [other]))))
         shared = shared_options([(each.handler_name, each.options) for each in parts])
         name = shared.get("name", default_name(shared.get("renamed_from", self.source), self.group))

@@ -72,7 +72,14 @@ def test_a_wrong_declaration_fails_at_the_decorator(app, required_options, handl
 @pytest.mark.parametrize(
     ("mistake", "fix"),
     [
-        (lambda app, required_options: app.on_queue("deposits", **required_options)(postponed), "another name="),
+        (
+            lambda app, required_options: app.on_queue("deposits", **required_options)(postponed),
+            "its own consumer group, subscription or queue",
+        ),
+        (
+            lambda app, required_options: app.on_queue("other", name="deposits", **required_options)(postponed),
+            "another name=",
+        ),
         (
             lambda app, required_options: app.on_queue("Deposits", name="x", **required_options)(postponed),
             "its own queue",
