@@ -178,7 +178,7 @@ async def test_a_timer_runs_once_for_each_due_time():
     app, required_options = bank()
 
     @app.on_timer("0 0 12 * * *", name="daily", container=required_options["container"])
-    async def daily(message: Occurrence, work):
+    async def add_interest(message: Occurrence, work):
         return await add(work, 1)
 
     harness = Harness(app)
