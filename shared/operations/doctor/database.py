@@ -15,7 +15,7 @@ from ...app.once.declaration import DEFAULT_TABLE
 from ...idempotency import Conflict, Create, Delete, PreconditionFailed, Replace, Store
 from ...idempotency.storage.partition_key import PartitionKey
 from ..environment.services import Services
-from .checks import Check, CheckFailed, Role
+from .checks import Check, CheckFailed, CheckWarning, Role
 
 _READER = Role(Service.COSMOS, "Cosmos DB Built-in Data Reader")
 _WRITER = Role(Service.COSMOS, "Cosmos DB Built-in Data Contributor")
@@ -32,10 +32,12 @@ def checks(services: Services) -> Iterator[Check]:
     for name, store in services.runtime.stores.items():
         fit = "has its partition key, TTL enabled, one write region and a supported consistency level"
         kind, reader, writer = "container", _READER, _WRITER
+        check = partial(_check_container, services, name)
         if name in services.runtime.declarations.tables:
             fit = "is accessible, and is created on first use" if name == DEFAULT_TABLE.name else "exists"
             kind, reader, writer = "table", _TABLES, _TABLES
-        yield Check(f"{kind} {name} {fit}", reader, partial(_check_settings, store))
+            check = partial(_check_settings, store)
+        yield Check(f"{kind} {name} {fit}", reader, check)
         if (described := services.topology.containers.get(name)) and (seconds := described.default_ttl):
             what = f"container {name} has a default time to live of {seconds} s"
             yield Check(what, _READER, partial(_check_default_ttl, services, name, seconds))
@@ -48,6 +50,16 @@ def checks(services: Services) -> Iterator[Check]:
             f"container {services.topology.lease_container} can hold change feed leases",
             _READER,
             partial(_check_lease_container, services),
+        )
+
+
+async def _check_container(services: Services, container: str) -> None:
+    await _check_settings(services.runtime.stores[container])
+    properties = await services.queries(container).properties()
+    if properties["partitionKey"].get("version", 1) == 1:
+        raise CheckWarning(
+            "Its partition key has version 1, so values with the same first 101 bytes share a partition, and their "
+            "documents can collide. If values can be longer, move to a container with large partition keys (version 2)."
         )
 
 
