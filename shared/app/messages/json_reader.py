@@ -64,13 +64,28 @@ def read_json(content: bytes, parse_float: Callable[[str], object] = finite_floa
     raise InvalidJson(f"Invalid JSON at {_position(text, offset)}: {cause}.")
 
 
+def is_binary(content: bytes) -> bool:
+    """Whether the content begins like UTF-16 or UTF-32 without being so, as Confluent's serializers make it begin."""
+    encoding = json.detect_encoding(content)
+    try:
+        content.decode(encoding)
+    except UnicodeDecodeError:
+        return not encoding.startswith("utf-8")
+    return False
+
+
 def _other_format(content: bytes) -> str | None:
     if content.startswith(b"@") and _DATA_CONTRACT in content[:100]:
         return "the content is a .NET DataContract; send the JSON as UTF-8 bytes"
     if content.startswith(b"\x1f\x8b"):
         return "the content is compressed with gzip"
+
     encoding = json.detect_encoding(content)
-    return None if encoding.startswith("utf-8") else f"the encoding looks like {encoding[:6].upper()}, not UTF-8"
+    if encoding.startswith("utf-8"):
+        return None
+    return (
+        "the content is binary" if is_binary(content) else f"the encoding looks like {encoding[:6].upper()}, not UTF-8"
+    )
 
 
 def _no_constant(_name: str) -> NoReturn:

@@ -14,7 +14,7 @@ from ...idempotency.diagnostics.mistakes import current_mistakes
 from ...idempotency.storage.serialization import to_json
 from .core_schemas import Schema
 from .exact_decimals import DecimalQuoter, Number
-from .json_reader import InvalidJson, finite_float, read_json, read_text
+from .json_reader import InvalidJson, finite_float, is_binary, read_json, read_text
 
 _MAX_ERRORS = 10
 _MAX_ERROR_LENGTH = 200
@@ -100,7 +100,14 @@ def json_body(body: bytes, parse_float: Callable[[str], object] = finite_float) 
     try:
         return read_json(body, parse_float)
     except InvalidJson as error:
-        raise Malformed(str(error)) from None
+        raise Malformed(f"{error}{_advice_for(body)}") from None
+
+
+def _advice_for(body: bytes) -> str:
+    """Return how to accept a body that is not meant to be JSON, with a leading space, or else an empty string."""
+    if not body:
+        return " To accept messages without a body, let the handler take Delivery or bytes."
+    return " To accept this format, decode it with parse=." if is_binary(body) else ""
 
 
 def encode_body(value: object) -> tuple[bytes, str | None]:

@@ -155,7 +155,17 @@ def test_dict_str_and_bytes_bodies_are_parsed_without_a_model(kind, parsed):
         (b"{'secret': 1}", "line 1, column 2: expected a field name in double quotes"),
         (b'{"secret": 1', "line 1, column 13: unexpected end of the content"),
         (b"{}\n{}", "line 2, column 1: extra content after the first value"),
-        (b"", "line 1, column 1: the content is empty"),
+        (b" ", "line 1, column 2: the content is empty"),
+        (
+            b"",
+            "line 1, column 1: the content is empty. "
+            "To accept messages without a body, let the handler take Delivery or bytes",
+        ),
+        (
+            b'\0\0\0\0\x07{"secret": 1}',
+            "line 1, column 1: the content is binary. To accept this format, decode it with parse=",
+        ),
+        ("{}".encode("utf-32-be"), "line 1, column 1: the encoding looks like UTF-32, not UTF-8"),
         (b'{"a":\n"caf\xe9"}', "line 2, column 5: the encoding is not UTF-8"),
         ("{}".encode("utf-16"), "line 1, column 1: the encoding looks like UTF-16, not UTF-8"),
         (
