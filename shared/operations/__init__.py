@@ -13,6 +13,6 @@ pyproject.toml holds this order.
     environment                 The target of a command, and the clients of its services.
     message_ids, steps          The identifiers of a message, and the next step that is suggested to an operator.
     errors                      The errors that all tasks raise.
-    text, times                 Formatting and quoting, and the bounds of time.
+    groups, text, times         Grouping, formatting and quoting, and the bounds of time.
     platforms                   What differs on Windows.
 """

@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+import logging
 import re
 import shlex
 import socket
@@ -16,10 +17,16 @@ import pytest
 from aiohttp import web
 from azure.servicebus import ServiceBusMessage
 
-from shared.idempotency import Busy, Delivery, Rejected, TransientFailure
+from local.monitor import Monitor
+from shared.idempotency import Busy, Delivery, DeliveryEnded, Rejected, TransientFailure
+from shared.operations.environment.services import Services
+from shared.operations.environment.target import Target
 from shared.operations.status import backlog, problems
 from shared.transports.resubmission import as_first_sent
-from tests.operations.incident_app import causes, guide
+from shared.transports.timer import OccurrenceRejected, catch_up
+from tests.operations.incident_app import app, causes, fees_charged, guide
+from tests.operations.status.test_live import World
+from tests.support.console import console_for
 from tests.support.terminal import run, with_reason
 
 APP = "tests.operations.incident_app:app"
@@ -169,3 +176,50 @@ async def test_following_the_advice_for_a_removed_consumer_hides_no_message(hote
     assert (await run("--app", APP, *commands[-1])).code == 0
     await incident.run_app()
     assert (hotel.counts("orders"), sorted(incident.charged)) == ((0, 0), [*ACCOUNTS, "late-1", "late-2"])
+
+
+@pytest.fixture
+async def declined_fee(hotel, tmp_path, caplog):
+    """Run the timer `fees`, whose second step is declined, and send its log to Application Insights."""
+    caplog.set_level(logging.INFO, "idempotency")
+    caplog.set_level(logging.INFO, "idempotency.operators")  # A command sets this level, and caplog restores it.
+    events = []
+    timer = hotel.services.consumers["fees"]
+    timer = replace(timer, consumer=replace(timer.consumer, hook=events.append))
+
+    async with Monitor.serving(directory=tmp_path) as monitor, AsyncExitStack() as exits:
+        exits.callback(causes.clear)
+        exits.callback(fees_charged.clear)
+        hotel.cli.settings["APPLICATIONINSIGHTS_CONNECTION_STRING"] = monitor.connection_string
+
+        causes.add("declined card")
+        with pytest.raises(OccurrenceRejected):
+            await catch_up(timer)
+        world = World(caplog=caplog, monitor=monitor, logged_at=datetime.now(UTC))
+        await world.log(*(event for event in events if isinstance(event, DeliveryEnded)))
+        yield timer
+
+
+async def test_the_printed_command_lets_a_timer_continue_after_a_declined_card(hotel, declined_fee):
+    causes.clear()
+    [group] = (await hotel.cli.json("status", code=1))["groups"]
+    step = group["next_step"]
+    assert "Later occurrences wait" in step["advice"]
+    assert step in (await hotel.cli.json("explain", group["message_id"]))["next_steps"]
+
+    assert (await hotel.cli(*with_reason(step["arguments"]))).code == 0
+    assert "effects lift" not in (await hotel.cli("status")).out
+    await catch_up(declined_fee)
+
+    assert [fee.account for fee in fees_charged] == ["a", "b", "c"]
+    assert (await hotel.cli("status")).code == 0
+
+
+async def test_the_console_offers_to_lift_a_timers_refusal(hotel, declined_fee):
+    services = Services.of(app, Target("the test", hotel.cli.settings))
+    async with AsyncExitStack() as exits:
+        exits.push_async_callback(services.close)
+        console = await exits.enter_async_context(console_for(services))
+
+        assert "Lift refusal…" in await console.get("/")
+        assert "Lift refusal…" in await console.get("/history?id=b")

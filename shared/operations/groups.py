@@ -1,0 +1,11 @@
+"""Groups items by a key."""
+
+from collections.abc import Callable, Iterable
+
+
+def group_by[T, K](items: Iterable[T], key: Callable[[T], K]) -> dict[K, list[T]]:
+    """Return the items that share each key, in their order. Unlike `itertools.groupby`, this needs no sorting."""
+    groups: dict[K, list[T]] = {}
+    for item in items:
+        groups.setdefault(key(item), []).append(item)
+    return groups
