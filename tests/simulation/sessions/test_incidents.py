@@ -9,9 +9,11 @@ from functools import wraps
 import pytest
 
 from shared.idempotency import AfterRejection, Delete, Line
+from shared.idempotency.routing import NUMBERED_TYPE
 from shared.operations.errors import Gaps
 from shared.operations.failed_messages.dead_letters import DeadLetters
 from shared.operations.failed_messages.model import Selection
+from shared.operations.failed_messages.remedies.content import LEAVES_VERSION_MISSING
 from shared.operations.status.awaited_messages import step_for_message
 from shared.operations.status.report import status
 from shared.operations.steps import OUT_OF_ORDER
@@ -22,6 +24,7 @@ from tests.support.effect_bench import LoopClock, run_virtually
 
 from .broker import CONSUMER
 from .database import Connection
+from .declared_app import body_of, declared_incident
 from .operator import Operator
 from .scenario import REAL_LIMITS, Scenario
 from .stored_lists import entries_in, roster_in
@@ -357,3 +360,91 @@ async def test_a_repair_that_is_run_again_removes_the_dead_letters_that_the_firs
 
         assert all(step.is_applied for steps in world.steps.values() for step in steps)
         assert world.dead_letters == []
+
+
+async def assert_all_done_once(world, versions):
+    assert (world.applied, world.app.charged) == (versions, versions)
+    assert (await world.next_steps(), world.broker.dead) == ([], {})
+
+
+@in_virtual_time
+async def test_a_missing_version_that_does_not_fit_its_model_is_corrected_without_another_wait():
+    async with declared_incident() as world:
+        await world.send(body_of(1), body_of(3), body_of(2, cents="five"), body_of(4))
+        began = LoopClock().monotonic()
+
+        [correcting] = await world.next_steps()
+        await world.take(correcting, file=body_of(2))
+        [repairing] = await world.next_steps()
+        await world.take(repairing)
+
+        await assert_all_done_once(world, [1, 2, 3, 4])
+        assert LoopClock().monotonic() - began < 600
+
+
+@in_virtual_time
+async def test_the_advice_names_a_malformed_dead_letter_whose_version_cannot_be_read():
+    async with declared_incident() as world:
+        await world.send(body_of(1), body_of(3), b"version 2", body_of(4))
+
+        waiting, correcting = await world.next_steps()
+        assert "If it is a Malformed dead letter, follow the advice for that one first" in waiting.advice
+        await world.take(correcting, file=body_of(2))
+        await world.take(waiting)
+
+        await assert_all_done_once(world, [1, 2, 3, 4])
+
+
+@pytest.mark.parametrize("is_ignored", [False, True], ids=["unknown", "already in ignore="])
+@in_virtual_time
+async def test_a_strict_version_of_a_new_type_gets_the_advice_to_add_a_handler(is_ignored):
+    async with declared_incident() as world:
+        await world.send(body_of(1), body_of(2, type="Tagged"), body_of(3), body_of(4))
+        assert NUMBERED_TYPE in world.broker.dead[2].description
+        if is_ignored:
+            world.app.deploy(ignore=["Tagged"])
+
+        [step] = await world.next_steps()
+        assert step.advice.startswith(NUMBERED_TYPE)
+        world.app.deploy(empty_handler_for="Tagged")
+        await world.take(step)
+
+        await assert_all_done_once(world, [1, 3, 4])
+
+
+@pytest.mark.parametrize("fault", ["invalid", "new type", "discarded"])
+@in_virtual_time
+async def test_the_advice_to_give_up_a_strict_version_says_how_the_session_then_opens(fault):
+    async with declared_incident() as world:
+        faulty = body_of(2, type="Tagged") if fault == "new type" else body_of(2, cents="five")
+        await world.send(body_of(1), faulty, body_of(3))
+        if fault == "discarded":
+            await Operator(world).discard(f"{CONSUMER}:2")
+
+        [step] = await world.next_steps()
+        [giving_up] = [choice for choice in step.choices if "--without" in choice.arguments]
+        assert LEAVES_VERSION_MISSING in giving_up.advice
+        await world.take(giving_up)
+
+        [repairing] = await world.next_steps()
+        assert "or was removed, have it sent before you repair" in repairing.advice
+        assert LEAVES_VERSION_MISSING in repairing.otherwise.advice
+        await world.send(body_of(2))
+        await world.take(repairing)
+
+        await assert_all_done_once(world, [1, 2, 3])
+
+
+@in_virtual_time
+async def test_after_its_refusal_is_lifted_a_sessions_message_is_one_problem():
+    async with declared_incident() as world:
+        world.app.declined.add(2)
+        await world.send(body_of(1), body_of(2), body_of(3))
+        world.app.declined.clear()
+
+        [lifting] = await world.next_steps()
+        await world.take(lifting)
+        [repairing] = await world.next_steps()
+        await world.take(repairing)
+
+        await assert_all_done_once(world, [1, 2, 3])

@@ -18,6 +18,7 @@ from ...audit.trail import Audit
 from ...environment.renames import caveat_for
 from ...environment.services import Services
 from ...errors import InvalidRequest
+from ...failed_messages.identification import may_be_strict
 from ...failed_messages.model import FailedMessage
 from ...pending import changing, only
 from ...search.resolver import MessageSearch
@@ -110,7 +111,8 @@ async def current_list(services: Services, address: Address) -> list[Entry]:
 
 def not_found(services: Services, name: str, address: Address, first: Entry) -> Step:
     """Return the step for a session whose first message has no dead letter. A copy may wait for a deployment."""
-    return replace(without_letter(name, address, first), caveat=caveat_for(services, address.consumer))
+    step = without_letter(name, address, first, may_be_strict=may_be_strict(services.consumers[address.consumer]))
+    return replace(step, caveat=caveat_for(services, address.consumer))
 
 
 def without_recorded_gaps(messages: Sequence[FailedMessage], blocked: Sequence[BlockedSession]) -> list[FailedMessage]:

@@ -1,7 +1,6 @@
 """Reads, copies and finally removes the dead letters that a repair of sessions needs."""
 
 import math
-from collections import defaultdict
 from collections.abc import Collection, Iterable, Sequence
 from contextlib import aclosing
 from dataclasses import dataclass, replace
@@ -18,13 +17,14 @@ from ...environment.services import Services
 from ...errors import Gaps, gather
 from ...failed_messages.dead_letters import DeadLetters, Feed
 from ...failed_messages.dropped_copies import KEPT, VersionsNote
-from ...failed_messages.identification import deliveries_of, is_ignored, versions_of
+from ...failed_messages.identification import deliveries_of, is_ignored, may_be_strict
 from ...failed_messages.lock_errors import NotOpened
 from ...failed_messages.model import RESUBMITTED, FailedMessage, OpenMessage
 from ...failed_messages.prediction import Advice, Prediction, predict
 from ...failed_messages.redelivery import Copy, Redelivery
 from ...failed_messages.resubmission import Discard, Resubmission, Result, warnings_for
 from ...failed_messages.session_order import SessionOrder
+from ...groups import group_by
 from ...text import first_names
 from .awaited_letters import AwaitedLetters, MissingVersion, lists_of, one_to_send
 from .blocked import read_documents
@@ -86,11 +86,10 @@ class SessionLetters:
     def with_missing_versions(self, session: BlockedSession, entries: Sequence[Entry]) -> list[Entry]:
         return self._index.with_missing_versions(session.address, entries)
 
-    async def may_be_strict(self, session: BlockedSession, entry: Entry) -> bool:
-        """Whether an awaited message's handler has strict versions, or is unknown for lack of a dead letter."""
-        opened = await self._feed.peek(self.copies(session, entry))
-        found = [versions_of(self._declared, letter.delivery) for letter in opened.values()]
-        return not found or any(versions and versions.strict for versions in found)
+    def may_be_strict(self, session: BlockedSession, entry: Entry) -> bool:
+        """Whether an awaited message may have a strict version. Without a dead letter, its handler is unknown."""
+        copies = self.copies(session, entry)
+        return any(letter.may_be_strict for letter in copies) if copies else may_be_strict(self._declared)
 
     async def send(self, session: BlockedSession, entries: Sequence[Entry]) -> Obstacle | None:
         """Send a copy for each of `entries` that has none under way, up to the first obstacle."""
@@ -263,9 +262,6 @@ class SessionLetters:
             )
 
 
-def _by_queue(letters: Iterable[FailedMessage]) -> list[list[FailedMessage]]:
+def _by_queue(letters: Iterable[FailedMessage]) -> Iterable[list[FailedMessage]]:
     """During a rename, a consumer has two dead-letter queues."""
-    groups = defaultdict[str, list[FailedMessage]](list)
-    for letter in letters:
-        groups[letter.consumer].append(letter)
-    return list(groups.values())
+    return group_by(letters, lambda letter: letter.consumer).values()

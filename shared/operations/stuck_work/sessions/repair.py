@@ -20,6 +20,7 @@ from ...environment.renames import caveat_for
 from ...environment.services import Services
 from ...errors import Gaps, InvalidRequest
 from ...failed_messages.dead_letters import DeadLetters
+from ...failed_messages.identification import may_be_strict
 from ...failed_messages.model import FailedMessage
 from ...failed_messages.other_readers import note_other_readers
 from ...failed_messages.redelivery import redelivery_to
@@ -166,8 +167,7 @@ class Repair:
             self.progress(passed - min(waiting, len(entries)), total)
 
         if self.without is not None:
-            declared = self.services.consumers[session.owner]
-            if _has_strict_versions(declared) and await letters.may_be_strict(session, entries[0]):
+            if letters.may_be_strict(session, entries[0]):
                 self.gaps.warn(_SKIPS_A_STRICT_VERSION)
 
             # If its dead letter stayed, `status` would advise resubmitting it after its successors.
@@ -185,11 +185,6 @@ class Repair:
             if self.audit:
                 return await repair.follow(show)
             return await repair.preview()
-
-
-def _has_strict_versions(declared: Declared) -> bool:
-    versions = getattr(declared.consumer, "versions", None)
-    return bool(versions and versions.strict)
 
 
 def _count_listed(entries: Sequence[Entry]) -> int:
@@ -278,7 +273,7 @@ class _SessionRepair:
             if obstacle and is_first_missing and (obstacle.letter or is_gone):
                 return await self._stopped_by(obstacle, waiting)
             if is_stalled:
-                has_versions = _has_strict_versions(self._services.consumers[session.owner])
+                has_versions = may_be_strict(self._services.consumers[session.owner])
                 problem = f"That number has not fallen for {_MAX_STALL:g} seconds."
                 return self._result(waiting, problem, steps.stalled(session.full_name, has_versions=has_versions))
 

@@ -9,6 +9,7 @@ from ....idempotency.ordering.backlog import Address
 from ....idempotency.ordering.early_versions import EARLY_VERSION, waits_for
 from ....idempotency.ordering.missing import Entry, exact_label_of, label_of, naming, traits_of
 from ...failed_messages.model import FailedMessage
+from ...failed_messages.remedies.content import LEAVES_VERSION_MISSING
 from ...steps import WHY, Step, explaining, saving_body, unless_only_here
 from .model import BlockedSession
 
@@ -20,8 +21,9 @@ _UNLESS_CORRECTED = (
     "it and the original."
 )
 _AFTER_MISSING_VERSION = (
-    "It waited for an earlier version. The repair sends that one first if it is a dead letter. If it has never "
-    "arrived, have the producer send it before you repair."
+    "It waited for an earlier version. The repair sends that one first if it is a dead letter whose version can be "
+    "read. If it is a Malformed dead letter, follow the advice for that one first. If it has never arrived or was "
+    "removed, have it sent before you repair, even with a body that changes nothing."
 )
 _CORRECTING = "Change the code to accept it, and repair again. Or correct its body."
 _DISCARD = ("dead-letters", "discard")
@@ -67,13 +69,16 @@ def other_code_runs(session: str) -> Step:
     return replace(repairing(session, advice), otherwise=unblocking)
 
 
-def giving_up(session: str, first: Entry) -> Step:
+def giving_up(session: str, first: Entry, *, may_be_strict: bool) -> Step:
     unblocking = Step(
         "If they were sent in the wrong order, unblock, and resubmit them one by one. New messages then overtake them.",
         ("sessions", "unblock", session, *WHY),
     )
     arguments = ("sessions", "repair", session, "--without", exact_label_of(first), *WHY)
-    return Step("To continue without the first message, give it up.", arguments, unblocking, is_irreversible=True)
+    advice = "To continue without the first message, give it up."
+    if may_be_strict:
+        advice += f" {LEAVES_VERSION_MISSING}"
+    return Step(advice, arguments, unblocking, is_irreversible=True)
 
 
 def going_on(session: str) -> Step:
@@ -104,7 +109,7 @@ def keeping_place(unnamed: Delivery) -> str:
 
 def correcting(session: str, first: Entry, letter: FailedMessage) -> Step:
     """Return the step for a dead letter that would now fail for another cause than the one that it records."""
-    return _replacing_body(_CORRECTING, letter, giving_up(session, first))
+    return _replacing_body(_CORRECTING, letter, giving_up(session, first, may_be_strict=letter.may_be_strict))
 
 
 def for_missing_version(session: str, letter: FailedMessage, step: Step, *, needs_edit: bool) -> Step:
@@ -145,7 +150,7 @@ def removing_event(batch: FailedMessage) -> Step:
     return _replacing_body(advice, batch)
 
 
-def without_letter(session: str, address: Address, first: Entry) -> Step:
+def without_letter(session: str, address: Address, first: Entry, *, may_be_strict: bool) -> Step:
     """Return the step for a session whose first message has no dead letter."""
     advice = (
         f"{_JUST_RESUBMITTED} If it is an entry of a replayed file, replay that again. Otherwise have it sent again "
@@ -154,12 +159,13 @@ def without_letter(session: str, address: Address, first: Entry) -> Step:
     if first["reason"] == Reason.FINGERPRINT_MISMATCH:  # Sending it again with the same id would be rejected again.
         advice = f"{_JUST_RESUBMITTED} If you discarded it as a copy, no message is missing, so give it up."
     absent = "The awaited message was not found in the dead-letter queue."
-    return Step(f"{absent} {advice}", explaining(address.session_id or address.partition), giving_up(session, first))
+    give_up = giving_up(session, first, may_be_strict=may_be_strict)
+    return Step(f"{absent} {advice}", explaining(address.session_id or address.partition), give_up)
 
 
 def with_letter(session: str, first: Entry, letter: FailedMessage, step: Step) -> Step:
     """Return the step for a session. `step` is the one for `letter`, the dead letter of its first message."""
-    give_up = giving_up(session, first)
+    give_up = giving_up(session, first, may_be_strict=letter.may_be_strict)
     if any(choice.arguments[:2] == _DISCARD for choice in step.choices):
         step = _without_discard(step, give_up)
     elif any(choice.is_edit or choice.is_irreversible for choice in step.choices):  # Such a copy may be wrong too.
@@ -170,7 +176,8 @@ def with_letter(session: str, first: Entry, letter: FailedMessage, step: Step) -
     if letter.reason == Reason.BLOCKED:
         return repairing(session, _ONLY_BLOCKED)
     if EARLY_VERSION in first and letter.reason == Reason.FAILED:  # An older instance leaves the field in place.
-        if_wrong = replace(give_up, advice="If its own version is wrong, give it up.", otherwise=None)
+        advice = f"Only if its own version is wrong, give it up. {LEAVES_VERSION_MISSING}"
+        if_wrong = replace(give_up, advice=advice, otherwise=None)
         return replace(repairing(session, _AFTER_MISSING_VERSION), otherwise=if_wrong)
 
     advice = f"{step.advice} {_PASSES_OVER}" if step.only_clears else step.advice
@@ -178,19 +185,19 @@ def with_letter(session: str, first: Entry, letter: FailedMessage, step: Step) -
     if letter.reason == Reason.REFUSED and letter.was_resubmitted:
         advice = f"The handler refused it after it was resubmitted. {advice}"
     if letter.reason == Reason.REFUSED:  # The refusal may be correct.
-        otherwise = otherwise or _without_its_change(session, first, letter)
+        otherwise = otherwise or _without_its_change(letter, give_up)
     return replace(repairing(session, advice), otherwise=otherwise, present=step.present)
 
 
-def _without_its_change(session: str, first: Entry, letter: FailedMessage) -> Step:
+def _without_its_change(letter: FailedMessage, give_up: Step) -> Step:
     """Return the step for a message that the handler is right to refuse."""
     if not letter.strict_versions:
-        return giving_up(session, first)
+        return give_up
     advice = (
         "If the refusal is right, later versions still wait for this one. Resubmit it with a body that keeps the "
         "version, and that the handler accepts."
     )
-    return _replacing_body(advice, letter, giving_up(session, first))
+    return _replacing_body(advice, letter, give_up)
 
 
 def _without_discard(step: Step, give_up: Step) -> Step:
