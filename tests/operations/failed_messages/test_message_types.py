@@ -109,11 +109,13 @@ async def malformed(hotel, queue="jobs", body=BODY, **fields):
     return await suggested(hotel)
 
 
-async def parked(hotel, consumer, **fields):
-    delivery = Delivery(source="/shed", message_id="e1", body=BODY.encode(), **fields)
+async def parked(hotel, consumer, description="No.", body=None, **fields):
+    delivery = Delivery(source="/shed", message_id="e1", body=body or BODY.encode(), **fields)
     position = Position(hub=f"http/{consumer}", partition="webhook", sequence_number=0)
     await hotel.services.runtime.parking.park(
-        ParkedEvent(consumer=consumer, position=position, delivery=delivery, reason=Reason.MALFORMED, description="No.")
+        ParkedEvent(
+            consumer=consumer, position=position, delivery=delivery, reason=Reason.MALFORMED, description=description
+        )
     )
     return await suggested(hotel)
 
@@ -140,6 +142,26 @@ async def test_a_type_that_the_app_now_takes_is_resubmitted_unchanged(hotel, sub
     assert advice in step["advice"]
     await hotel.cli.json(*with_reason(step["arguments"]))
     assert hotel.counts("jobs") == (sent, 0)
+
+
+async def test_a_message_that_now_fails_for_another_cause_is_shown_with_that_cause(hotel):
+    await malformed(hotel, subject="Planted", body="{}")
+    for command in (["status"], ["dead-letters", "show", "jobs:1"]):
+        assert "With this code, it is rejected as Malformed: bed_id" in (await hotel.cli(*command)).out
+
+
+async def test_a_cause_that_still_applies_is_shown_once(hotel):
+    delivery = Delivery(source="/shed", message_id="e1", body=b"{}", subject="Watered")
+    rejected = await hotel.services.consumers["portal"].consumer.consume(delivery)
+    await parked(hotel, "portal", rejected.description, body=b"{}", subject="Watered")
+    assert "With this code" not in (await hotel.cli("status")).out
+
+
+async def test_the_system_properties_of_a_parked_event_are_shown_only_on_request(hotel):
+    await parked(hotel, "portal", system_properties={"x-opt-kafka-key": "bm9ydGg="})
+    assert "bm9ydGg=" not in (await hotel.cli("parked", "show", "e1")).out
+    shown = (await hotel.cli("parked", "show", "e1", "--properties")).out
+    assert "system property x-opt-kafka-key bm9ydGg=" in " ".join(shown.split())
 
 
 BINARY = {f"cloudEvents:{name}": value for name, value in event("e1", "Pruned").items() if name != "data"}
