@@ -15,6 +15,7 @@ from azure.functions.servicebus import ServiceBusMessage
 from ...app import SettingsError
 from ...app.configuration.names import resolve
 from ...app.once import messages
+from ...app.once.bindings import is_binary
 from ...app.once.messages import ADDRESSES
 from ...app.once.protected import Protected
 from ...app.once.resubmitted import COPY_OF
@@ -54,7 +55,7 @@ def other_names(services: Services, source: Source) -> set[str]:
 
 def key_of(services: Services, source: Source, delivery: Delivery, **metadata: Any) -> DeduplicationKey | None:
     """Return None if `identity` fails, or if it receives something other than the trigger's message."""
-    function = services.runtime.declarations.once[source.owner]
+    function = services.once_functions[source.owner]
     if message := _argument_of(function, source, delivery, metadata):
         with suppress(Rejection):
             return messages.key_of(function.declaration, message)
@@ -63,7 +64,7 @@ def key_of(services: Services, source: Source, delivery: Delivery, **metadata: A
 
 def _argument_of(function: Protected, source: Source, delivery: Delivery, metadata: dict[str, Any]) -> object:
     """Return the trigger's message, or None for a helper, whose argument is unknown."""
-    if function.parameter not in function.bindings:
+    if not function.trigger:
         return None
     replaced = {} if source.is_binary else _fields_in(delivery.body)
     return _service_bus_message(delivery, **metadata | replaced)
@@ -79,19 +80,18 @@ class Reading:
 
 def read(services: Services, name: str, delivery: Delivery) -> Reading:
     """Compute the key's digest and the fingerprint that a function with a queue trigger would give a message."""
-    function = services.runtime.declarations.once[name]
-    trigger = function.bindings[function.parameter]
+    function = services.once_functions[name]
     message: object
-    if trigger["type"] == "queueTrigger":
+    if function.trigger["type"] == "queueTrigger":
         message = QueueMessage(id=delivery.message_id, body=delivery.body)
     else:
-        message = _service_bus_message(delivery, **_replaced_fields(trigger, delivery.body))
+        message = _service_bus_message(delivery, **_replaced_fields(function.trigger, delivery.body))
     return _reading(function, message)
 
 
 def read_from(services: Services, source: Source, delivery: Delivery, **metadata: Any) -> Reading:
     """Like `read`, but for the `once` function or helper that reads a Service Bus entity."""
-    function = services.runtime.declarations.once[source.owner]
+    function = services.once_functions[source.owner]
     message = _argument_of(function, source, delivery, metadata)
     return _reading(function, message) if message else Reading(None, None)
 
@@ -147,8 +147,7 @@ def _service_bus_message(delivery: Delivery, **metadata: Any) -> ServiceBusMessa
 
 
 def _replaced_fields(trigger: Mapping[str, Any], body: bytes) -> dict[str, str]:
-    is_binary = str(trigger.get("dataType")).lower() == "binary"
-    return {} if is_binary else _fields_in(body)
+    return {} if is_binary(trigger) else _fields_in(body)
 
 
 def _fields_in(body: bytes) -> dict[str, str]:

@@ -57,7 +57,7 @@ def by_name(services: Services) -> dict[str, PoisonQueue]:
     sources = [each for each in once_sources(services) if each.kind is Kind.STORAGE_QUEUE]
     if not sources:
         return {}
-    taken = {*services.consumers, *services.runtime.declarations.once, *services.topology.queues}
+    taken = {*services.consumers, *services.once_functions, *services.topology.queues}
     for other in once_queues.by_name(services).values():
         taken |= once_queues.other_names(services, other)
     found: dict[str, PoisonQueue] = {}
@@ -78,7 +78,7 @@ def of_source(services: Services, source: Source) -> PoisonQueue | None:
 def named_in(services: Services, selection: Selection) -> PoisonQueue | None:
     """Return the poison queue that the selection names. Raises `InvalidRequest` if it names anything else too."""
     queues = by_name(services)
-    named = {name.rpartition(":")[0] for name in selection.names}
+    named = selection.named_consumers
     if selection.consumer:
         named.add(selection.consumer)
     meant = sorted(named & queues.keys())

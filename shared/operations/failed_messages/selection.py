@@ -142,8 +142,7 @@ def _with_names_as_listed(services: Services, source: FailedMessages, selection:
 
     if selection.consumer and selection.names and all(map(source.is_name, selection.names)):
         # Only the named messages are read, so a wrong consumer would find nothing and raise no error.
-        named = {name.rpartition(":")[0] for name in selection.names}
-        selection = replace(selection, consumer=consumer_meant(services, selection.consumer, named))
+        selection = replace(selection, consumer=consumer_meant(services, selection.consumer, selection.named_consumers))
     return selection
 
 
@@ -277,7 +276,7 @@ def _other_names_of_once_queues(services: Services, source: FailedMessages) -> s
 
 def _unknown_consumers(services: Services, source: FailedMessages, selection: Selection, known: set[str]) -> list[str]:
     """Return the selected consumers that are neither `known` nor, for dead letters, an entity in the topology."""
-    named = {selection.consumer} if selection.consumer else {name.rpartition(":")[0] for name in selection.names}
+    named = {selection.consumer} if selection.consumer else selection.named_consumers
 
     entities = set[str]()
     if source.command == "dead-letters":
@@ -294,7 +293,7 @@ def _may_be_caused_by_unknown_name(services: Services, error: InvalidRequest) ->
 
     # An app whose `once` functions name their own connections need not have the default one.
     lacks_setting = any(isinstance(cause, SettingsError) for cause in causes(error))
-    return lacks_setting and bool(services.runtime.declarations.once)
+    return lacks_setting and bool(services.once_functions)
 
 
 def _poison_queue_notes(services: Services, consumer: str | None) -> list[str]:

@@ -2,13 +2,15 @@
 
 import json
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
+from typing import Any
 
 from ...idempotency import Marker
 from ..environment.insights import NoTelemetry, ask
 from ..environment.services import Services
+from ..errors import Gaps
 from ..message_ids import KEY
+from .timeline import Event
 
 _MAX_CLOCK_SKEW = timedelta(minutes=1)
 """The allowed clock skew between the instance that wrote a marker and the instance that logged the duplicate."""
@@ -19,7 +21,7 @@ async def duplicates(services: Services) -> Mapping[str, str]:
 
     If the percentage is unknown, the text gives the reason.
     """
-    names = [*services.consumers, *services.runtime.declarations.once]
+    names = [*services.consumers, *services.once_functions]
     try:
         rows = await ask(services, "duplicates")
     except NoTelemetry as why:
@@ -28,24 +30,10 @@ async def duplicates(services: Services) -> Mapping[str, str]:
     return {name: f"{shares[name]:.1%}" if name in shares else "no deliveries" for name in names}
 
 
-@dataclass(frozen=True, slots=True)
-class Duplicate:
-    """A delivery of a message that had already been processed."""
+async def duplicate_deliveries(services: Services, markers: Sequence[Marker], gaps: Gaps) -> list[Event]:
+    """Return an event for each logged duplicate of the messages that these deduplication markers record.
 
-    at: datetime
-    """When the delivery ended."""
-    marker: Marker
-    """The marker that identified the delivery as a duplicate."""
-    delivery_attempt: int
-    """The broker's delivery count."""
-    attempt_id: str
-    """The id that this delivery has in log records and trace spans."""
-
-
-async def duplicate_deliveries(services: Services, markers: Sequence[Marker]) -> Sequence[Duplicate]:
-    """Query Application Insights for duplicates of the messages that these deduplication markers record.
-
-    Raises `NoTelemetry` if Application Insights cannot be queried.
+    If Application Insights cannot be queried, that is noted in `gaps`.
     """
     # Only well-formed keys are inserted into the query, which prevents KQL injection.
     known = {marker.key: marker for marker in markers if KEY.fullmatch(marker.key)}
@@ -53,7 +41,20 @@ async def duplicate_deliveries(services: Services, markers: Sequence[Marker]) ->
         return []
     since = min(marker.processed_at for marker in known.values()).astimezone(UTC) - _MAX_CLOCK_SKEW
     given = f"let since = datetime({since:%Y-%m-%dT%H:%M:%SZ});\nlet keys = dynamic({json.dumps(sorted(known))});\n"
-    return [
-        Duplicate(datetime.fromisoformat(row["timestamp"]), known[row["key"]], row["attempt"], row["attemptId"])
-        for row in await ask(services, "came-again", given)
-    ]
+    try:
+        rows = await ask(services, "came-again", given)
+    except NoTelemetry as why:
+        gaps.note(f"Duplicate deliveries are not shown (Application Insights: {why}).")
+        return []
+    return [_event(row, known[row["key"]]) for row in rows]
+
+
+def _event(row: Mapping[str, Any], marker: Marker) -> Event:
+    return Event(
+        datetime.fromisoformat(row["timestamp"]),
+        marker.consumer,
+        "duplicate delivery",
+        f"changed nothing: delivery {row['attempt']}, attempt {row['attemptId']}, key {marker.key}",
+        marker.message_id,
+        summary=f"changed nothing: message {marker.message_id}, delivery {row['attempt']}",
+    )

@@ -55,7 +55,7 @@ async def traffic(services: Services, now: datetime, gaps: Gaps) -> list[Traffic
         for name, each in services.consumers.items()
         if isinstance(each.consumer, IdempotentConsumer)
     }
-    containers |= {name: each.declaration.container.name for name, each in services.runtime.declarations.once.items()}
+    containers |= {name: each.declaration.container.name for name, each in services.once_functions.items()}
     markers: dict[str | None, Sequence[tuple[str, datetime]]] = {}
     backlogs: dict[str, tuple[str, bool]] = {}
 

@@ -148,7 +148,7 @@ async def test_a_dead_letter_of_the_earlier_queue_is_resubmitted_to_the_renamed_
         body_bytes=2,
     )
     services, source = (
-        SimpleNamespace(app=app, runtime=runtime, consumers=runtime.consumers),
+        SimpleNamespace(app=app, runtime=runtime, consumers=runtime.consumers, once_functions={}),
         SimpleNamespace(command="dead-letters"),
     )
     step = await next_step(services, source, message)
