@@ -154,7 +154,8 @@ def without_letter(session: str, address: Address, first: Entry, *, may_be_stric
     """Return the step for a session whose first message has no dead letter."""
     advice = (
         f"{_JUST_RESUBMITTED} If it is an entry of a replayed file, replay that again. Otherwise have it sent again "
-        "with the same id, once any duplicate detection window has passed."
+        "with the same id, once any duplicate detection window has passed. Other subscriptions of a topic then get it "
+        "again too."
     )
     if first["reason"] == Reason.FINGERPRINT_MISMATCH:  # Sending it again with the same id would be rejected again.
         advice = f"{_JUST_RESUBMITTED} If you discarded it as a copy, no message is missing, so give it up."
