@@ -22,6 +22,7 @@ from shared.idempotency import Delivery, Reason
 from shared.operations.audit.trail import Audit, find_actions
 from shared.operations.environment.services import Services
 from shared.operations.environment.target import DEV_SETTINGS, Target
+from shared.operations.failed_messages.remedies.content import LEAVES_VERSION_MISSING
 from shared.operations.stuck_work import effects
 from shared.operations.stuck_work.sessions import repair as session_repair
 from shared.parking.storage_account import API_VERSION
@@ -381,10 +382,21 @@ async def test_the_call_of_a_given_up_message_stays_listed_after_its_dead_letter
 async def test_giving_up_a_strict_version_warns_that_later_ones_wait(hotel, queue, subject, is_warned):
     session = (await block(hotel, ServiceBusMessage(REFUSED, message_id="m", subject=subject), queue=queue)).name
     assert "strict versions" not in (await hotel.cli("sessions", "repair", session, "--dry-run")).out
+    assert (LEAVES_VERSION_MISSING in str(await hotel.cli.json("status", code=1))) == is_warned
 
     for options in (["--dry-run"], WHY):
         ran = await hotel.cli("sessions", "repair", session, "--without", "m", *options)
         assert (ran.code, "Warning: The consumer has strict versions" in ran.out) == (0, is_warned)
+
+
+@pytest.mark.parametrize(("subject", "is_strict"), [("Booked", True), ("Noted", False)])
+async def test_the_advice_to_discard_a_strict_version_says_how_later_ones_run(hotel, subject, is_strict):
+    await dead_letter(hotel, "ordered", reason="AlreadyExists", subject=subject)
+
+    [group] = (await hotel.cli.json("status", code=1))["groups"]
+
+    discarding = group["next_step"]["otherwise"]
+    assert (discarding["arguments"][1], LEAVES_VERSION_MISSING in discarding["advice"]) == ("discard", is_strict)
 
 
 @pytest.mark.parametrize(("subject", "is_noted"), [("Booked", True), ("Noted", False)])
