@@ -444,6 +444,7 @@ async def test_after_its_refusal_is_lifted_a_sessions_message_is_one_problem():
 
         [lifting] = await world.next_steps()
         await world.take(lifting)
+        await asyncio.sleep(3_600)  # The call is listed only after its lease has ended.
         [repairing] = await world.next_steps()
         await world.take(repairing)
 
