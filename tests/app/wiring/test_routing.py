@@ -625,6 +625,14 @@ def test_rules_that_disagree_with_the_handlers_fail_a_strict_app(labels, selecto
         Harness(app)
 
 
+def test_a_delivered_type_needs_a_handler_if_versions_are_strict():
+    versions = Versions(lambda _: 1, entity=lambda _: "ledger", strict=True)
+    app = ledger("subscription", new_app(topology=rules("Fee", "Other")), both={"versions": versions})
+
+    with pytest.raises(ValueError, match="Add a handler with the same versions="):
+        Harness(app)
+
+
 def test_a_setting_that_disables_a_handler_by_its_own_name_is_reported(monkeypatch):
     monkeypatch.setenv("AzureWebJobs.withdrawn.Disabled", "true")
 
