@@ -150,10 +150,11 @@ async def test_a_message_that_now_fails_for_another_cause_is_shown_with_that_cau
         assert "With this code, it is rejected as Malformed: bed_id" in (await hotel.cli(*command)).out
 
 
-async def test_a_cause_that_still_applies_is_shown_once(hotel):
+@pytest.mark.parametrize("stored", ["{}", "Event 2 of 3: {}", "{:.10}"], ids=["the same", "of a batch", "truncated"])
+async def test_a_cause_that_still_applies_is_shown_as_it_is_stored(hotel, stored):
     delivery = Delivery(source="/shed", message_id="e1", body=b"{}", subject="Watered")
     rejected = await hotel.services.consumers["portal"].consumer.consume(delivery)
-    await parked(hotel, "portal", rejected.description, body=b"{}", subject="Watered")
+    await parked(hotel, "portal", stored.format(rejected.description), body=b"{}", subject="Watered")
     assert "With this code" not in (await hotel.cli("status")).out
 
 
