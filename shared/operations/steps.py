@@ -14,6 +14,8 @@ OTHER_READERS = (
     "only if all of them do, with the same message id, and after any duplicate detection window."
 )
 """Follows advice to have a message sent again."""
+OTHERS_GET_IT = "On a topic or hub, the other readers then get it again too."
+"""Follows advice to have a message sent in another form, which those readers may not recognise."""
 CRASH_USES_DELIVERIES = (
     "A crash of the worker can also use up the deliveries of healthy messages, so check the host's log, and allow "
     "at least 100 deliveries."

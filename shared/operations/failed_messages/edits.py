@@ -13,6 +13,7 @@ from ...transports.cloud_events import deliveries_in, in_binary
 from ...transports.event_format import PREFIXES
 from ...transports.resubmission import LEGACY
 from ..errors import InvalidRequest
+from ..steps import OTHERS_GET_IT
 from .identification import deliveries_of, reads_of, trusts_original_id, with_handlers
 
 _MAX_DIFF_LINES = 5_000
@@ -76,7 +77,8 @@ class Edit:
         if "--new-id" not in (options := identity_options(declared, message)):
             name = declared.consumer.name
             problem = f"A new id has no effect: {name} does not identify this message by its message id."
-            advice = "Edit what its identity reads." if options else "Ask the producer to send it again."
+            resending = f"Ask the producer to send it again. {OTHERS_GET_IT}"
+            advice = "Edit what its identity reads." if options else resending
             raise InvalidRequest(problem, options, advice=advice)
         if not message.meaning and (events := deliveries_in(message, len(message.body))) and events[0].meaning:
             return in_binary(replace(events[0], message_id=self.new_id))

@@ -200,6 +200,14 @@ def watering(**fields):
     return Delivery(source="jobs", message_id="m", subject="Watered", body=json.dumps(fields).encode())
 
 
+def test_the_advice_to_have_a_message_sent_again_names_the_other_readers():
+    declared = beside_another_handler(versions=Versions(lambda delivery: delivery.enqueued_at, entity="bed_id"))
+    message = Delivery(source="jobs", message_id="m", subject="Planted", body=b'{"bed_id": "b1"}')
+
+    advice = remedy_for_version(declared, message).advice
+    assert advice.endswith("send it again. On a topic or hub, the other readers then get it again too.")
+
+
 @pytest.mark.parametrize(
     ("reason", "message"),
     [

@@ -10,7 +10,7 @@ from ....idempotency.ordering.early_versions import EARLY_VERSION, waits_for
 from ....idempotency.ordering.missing import Entry, exact_label_of, label_of, naming, traits_of
 from ...failed_messages.model import FailedMessage
 from ...failed_messages.remedies.content import LEAVES_VERSION_MISSING
-from ...steps import WHY, Step, explaining, saving_body, unless_only_here
+from ...steps import OTHERS_GET_IT, WHY, Step, explaining, saving_body, unless_only_here
 from .model import BlockedSession
 
 AFTER_UNBLOCKING = "The session continues, and new messages overtake its failed ones, which stay dead-lettered."
@@ -23,7 +23,7 @@ _UNLESS_CORRECTED = (
 _AFTER_MISSING_VERSION = (
     "It waited for an earlier version. The repair sends that one first if it is a dead letter whose version can be "
     "read. If it is a Malformed dead letter, follow the advice for that one first. If it has never arrived or was "
-    "removed, have it sent before you repair, even with a body that changes nothing."
+    f"removed, have it sent before you repair, even with a body that changes nothing. {OTHERS_GET_IT}"
 )
 _CORRECTING = "Change the code to accept it, and repair again. Or correct its body."
 _DISCARD = ("dead-letters", "discard")
@@ -154,8 +154,7 @@ def without_letter(session: str, address: Address, first: Entry, *, may_be_stric
     """Return the step for a session whose first message has no dead letter."""
     advice = (
         f"{_JUST_RESUBMITTED} If it is an entry of a replayed file, replay that again. Otherwise have it sent again "
-        "with the same id, once any duplicate detection window has passed. Other subscriptions of a topic then get it "
-        "again too."
+        f"with the same id, once any duplicate detection window has passed. {OTHERS_GET_IT}"
     )
     if first["reason"] == Reason.FINGERPRINT_MISMATCH:  # Sending it again with the same id would be rejected again.
         advice = f"{_JUST_RESUBMITTED} If you discarded it as a copy, no message is missing, so give it up."
