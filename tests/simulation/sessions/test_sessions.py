@@ -4,11 +4,9 @@ from dataclasses import replace
 
 import pytest
 
-from shared.operations.failed_messages.prediction import Prediction
-
 from .__main__ import SEARCH
 from .outages import FUNCTIONS
-from .planted import PLANTED
+from .planted import GIVEN_UP, PLANTED
 from .scenario import draw_with_equal_ids, draw_without_outages, draw_without_versions
 
 REACHED = {
@@ -19,7 +17,6 @@ REACHED = {
     "gave up",
     "gave up a queued message",
     "sent as new",
-    "warned of a dropped copy",
     "resolved a call",
     "closed a call",
     "a shared id without a key",
@@ -51,6 +48,7 @@ EQUAL_IDS = replace(SEARCH, draw=draw_with_equal_ids)
 SEEDS = {
     "first": (EQUAL_IDS, [2, 3], {"slots", "opened"}),
     "all": (WITHOUT_OUTAGES, [*range(4, 30), 40, 58, 161, 441, 629, 1050, 1158, 3647, 4169, 7120066], REACHED),
+    "given up": (replace(SEARCH, draw=lambda _: GIVEN_UP), range(3), {"warned of a dropped copy"}),
     "outages": (EQUAL_IDS, [7, 9, 11, 25, 29, 243], {"Failed", *(f"{name} failed" for name in FUNCTIONS)}),
     "shared partitions": (replace(SEARCH, draw=draw_without_versions), SHARED_SEEDS, REACHED_IF_SHARED),
     "strict versions": (SEARCH, VERSION_SEEDS, REACHED_WITH_VERSIONS),
@@ -77,12 +75,6 @@ def test_a_planted_bug_is_found(monkeypatch, bug):
         seed = next((seed for seed in range(20) if violation in (search.summarize(seed)[1] or "")), None)
     assert seed is not None
     assert search.summarize(seed)[1] is None
-
-
-def test_a_resubmission_without_its_warning_is_found(monkeypatch):
-    """Few incidents leave a dead letter of a given-up message. That of this seed does."""
-    monkeypatch.setattr(Prediction, "with_risk", lambda prediction, _: prediction)
-    assert "dropped without a word" in WITHOUT_OUTAGES.summarize(1050)[1]
 
 
 def test_a_seed_gives_the_same_history_every_time():
