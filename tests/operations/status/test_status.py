@@ -204,7 +204,9 @@ async def test_a_rejected_message_is_an_unrecorded_gap_only_if_it_has_no_partiti
         hotel, stay("a", "a1"), ServiceBusMessage(b"{", message_id="b1", session_id="b"), reason="Malformed"
     )
     groups = (await hotel.cli.json("status", code=1))["groups"]
-    assert [each["description"] for each in groups] == ["", "Session b has a gap: it does not wait for b1."]
+    in_order, gap = (each["description"] for each in groups)
+    assert in_order == ""
+    assert gap.startswith("Session b has a gap: it does not wait for b1. With this code, it is rejected as Malformed")
 
 
 async def test_a_dead_letter_that_its_session_waits_for_is_not_an_unrecorded_gap(hotel):
