@@ -14,6 +14,6 @@ _TEST_NAME = re.compile(r"\btest_\w+\b(?!\.py)")
 @pytest.mark.parametrize("file", markdown_files(), ids=lambda file: file.relative_to(ROOT).as_posix())
 def test_a_page_has_no_commit_hash_and_no_test_name(file):
     text = file.read_text(encoding="utf-8")
-    allowed = 1 if file == ROOT / "CONTRIBUTING.md" else 0  # It says which release each folder of fixtures is from.
+    allowed = 1 if file == ROOT / "CHANGELOG.md" else 0  # Each release's heading has its commit.
     assert [commit for commit in RELEASES if text.count(commit) > allowed] == []
     assert _TEST_NAME.findall(without_code_blocks(text)) == []

@@ -1,4 +1,4 @@
-"""Runs the git commands of docs/upgrading.md on a copy of a repository that lacks its history."""
+"""Follows the links from the changelog to the upgrade notes, and runs the git commands of docs/upgrading.md."""
 
 import os
 import re
@@ -7,15 +7,29 @@ import subprocess
 
 import pytest
 
-from .pages import path_of
+from shared import __version__
+from tests.compat.recorded import RELEASES
+
+from .pages import ROOT, path_of
 
 PAGE = path_of("upgrading.md").read_text()
 [CONNECT] = re.findall(r"^git fetch .*", PAGE, re.MULTILINE)
 [PULL] = re.findall(r"^git pull .*? main", PAGE, re.MULTILINE)
 IDENTITY = {f"GIT_{role}_{part}": "shop" for role in ("AUTHOR", "COMMITTER") for part in ("NAME", "EMAIL")}
 OLD = {"library.py": "version = 1\n", "moved.py": "steps = 3\n", "function_app.py": "sample = True\n"}
+HEADINGS = re.findall(r"^## (.+)", (ROOT / "CHANGELOG.md").read_text(), re.MULTILINE)
 
-pytestmark = pytest.mark.skipif(not shutil.which("git"), reason="git is not installed")
+
+def test_the_changelog_has_the_commit_of_each_release():
+    assert re.findall(r"commit `(\w+)`", "\n".join(reversed(HEADINGS))) == list(RELEASES)
+
+
+def test_each_version_in_the_changelog_links_to_the_notes_for_upgrading_to_it():
+    links = dict(re.findall(r"\[([\d.]+)\]\(docs/reference/upgrade-notes.md#from-.+-to-(\d+)\)", "\n".join(HEADINGS)))
+    versions = re.findall(r"^## From .+ to (.+)", path_of("reference/upgrade-notes.md").read_text(), re.MULTILINE)
+
+    assert versions[0] == __version__
+    assert links == {version: version.replace(".", "") for version in versions}
 
 
 def run(folder, commands):
@@ -38,6 +52,7 @@ def commit(folder, files):
     return ran.stdout.strip()
 
 
+@pytest.mark.skipif(not shutil.which("git"), reason="git is not installed")
 def test_a_copy_without_history_merges_a_new_version_and_keeps_its_own_changes(tmp_path):
     upstream, copy = tmp_path / "upstream", tmp_path / "copy"
     own = {"function_app.py": "sample = False\n", "lockers.py": "doors = 8\n"}
