@@ -6,6 +6,7 @@ A guide's code is appended to the tutorial's app, unless the page creates an app
 import re
 import sys
 from contextlib import contextmanager
+from importlib import import_module
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from types import ModuleType
@@ -63,6 +64,12 @@ def importable(files: dict[str, str]):
         finally:
             for name in files:
                 sys.modules.pop(name, None)
+
+
+def imported(source: str, files: dict[str, str] | None = None) -> ModuleType:
+    """Import a source text as function_app.py, beside these other modules."""
+    with importable((files or {}) | {"function_app": source}):
+        return import_module("function_app")
 
 
 def load(page: str) -> ModuleType:

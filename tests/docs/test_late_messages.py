@@ -4,11 +4,13 @@
 format, a provider or a database have such a test beside their other tests.
 """
 
+import json
+import logging
 from datetime import timedelta
-from importlib import import_module
 from string import Template
 from unittest.mock import AsyncMock
 
+import azure.functions as func
 import httpx
 import pytest
 
@@ -16,7 +18,7 @@ from bench import readme_apps
 from shared.idempotency import Processed, Refused
 from shared.testing import Harness
 
-from .pages import ROOT, app_of, files_of, importable, load
+from .pages import ROOT, app_of, files_of, imported, load
 
 DELAY = timedelta(days=13)
 """An operator may take this long to resubmit a message."""
@@ -31,11 +33,6 @@ def message(number):
     texts = dict.fromkeys(["complaint", "credit_id", "email", "grade", "invoiceId", "product"], f"text-{number}")
     others = {"depot": "AMS" if number == OLDER else "BER", "member": 7, "currency": "USD", "type": "invoice"}
     return dict.fromkeys(OWNERS, "ann") | amounts | texts | others
-
-
-def imported(source, files=None):
-    with importable((files or {}) | {"function_app": source}):
-        return import_module("function_app")
 
 
 def app_from(page):
@@ -174,3 +171,54 @@ async def test_an_order_whose_rate_is_refused_is_retried_and_counts_once():
 
     assert isinstance(await harness.send("orders", message(NEWER)), Processed)
     assert await values(harness, "customers", "cents") == [2 * NEWER]
+
+
+class Provider:
+    """Stands for the log line with which a `once` example makes its call. It refuses as many calls as `refusals`."""
+
+    def __init__(self):
+        self.calls = []
+        self.refusals = 0
+
+    def __call__(self, _text, subject):
+        if self.refusals:
+            self.refusals -= 1
+            raise ConnectionRefusedError
+        self.calls.append(subject)
+
+
+def queued_invoice(name):
+    return func.QueueMessage(body=json.dumps({"invoiceId": name}).encode())
+
+
+def log_event(name):
+    return func.EventHubEvent(body=json.dumps({"records": [{"category": name}]}).encode())
+
+
+@pytest.mark.parametrize(
+    ("page", "function", "message_for"),
+    [
+        ("existing-app.md", "send_invoice", queued_invoice),
+        ("once-bindings.md", "save_order", lambda name: func.QueueMessage(body=json.dumps({"id": name}).encode())),
+        ("examples/several_records.py", "read_logs", log_event),
+    ],
+)
+async def test_a_refused_call_of_a_once_example_is_made_once_when_its_message_returns_late(
+    page, function, message_for, monkeypatch
+):
+    module = load(page)
+    provider = Provider()
+    monkeypatch.setattr(getattr(module, "logger", logging), "info", provider)
+    harness = Harness(module.app)
+
+    provider.refusals = 1
+    with pytest.raises(ConnectionRefusedError):
+        await harness.call(getattr(module, function), message_for("older"))
+    await harness.call(getattr(module, function), message_for("newer"))
+
+    await harness.advance(DELAY)
+    for name in ("older", "newer", "older"):
+        await harness.call(getattr(module, function), message_for(name))
+
+    assert provider.calls == ["newer", "older"]
+    assert harness.rejected() == []

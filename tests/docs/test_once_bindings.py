@@ -3,8 +3,10 @@
 import json
 import logging
 import re
+from datetime import UTC, datetime, timedelta
 from functools import partial
 from types import SimpleNamespace
+from unittest.mock import Mock
 
 import azure.functions as func
 import pytest
@@ -12,7 +14,7 @@ from azure.functions.kafka import KafkaEvent
 from azure.functions.servicebus import ServiceBusMessage
 
 from shared.app.wiring.discovery import connect_once
-from shared.idempotency import Rejection
+from shared.idempotency import NotPerformed, Rejection
 from shared.idempotency.diagnostics.mistakes import warn_once
 from shared.testing import Harness
 from tests.app.once.triggers import TRIGGERS, blob
@@ -162,6 +164,30 @@ def test_each_step_of_a_job_runs_once_although_the_job_is_sent_twice(page):
     assert steps == [1, 2, 3]
 
 
+@pytest.mark.parametrize(
+    ("retried_after", "mails"),
+    [(timedelta(minutes=1), ["03-02", "03-03"]), (timedelta(hours=18), ["03-03"])],
+    ids=["on the same day", "past midnight takes the next day's id"],
+)
+async def test_a_summary_that_the_mail_server_refused_is_retried(retried_after, mails):
+    page = load(PAGE)
+    harness = Harness(page.app, now=datetime(2026, 3, 2, 7, tzinfo=UTC))
+    page.datetime = SimpleNamespace(now=lambda _: harness.now)
+    timer = TRIGGERS["Timer"].message("a")
+
+    page.logging = SimpleNamespace(info=Mock(side_effect=ConnectionRefusedError))
+    with pytest.raises(ConnectionRefusedError):
+        await harness.call(page.morning_summary, timer)
+
+    mailed = []
+    page.logging.info = lambda _: mailed.append(f"{harness.now:%m-%d}")
+    for wait in (retried_after, timedelta(hours=1), timedelta(hours=23) - retried_after):
+        await harness.advance(wait)
+        await harness.call(page.morning_summary, timer)
+
+    assert mailed == mails
+
+
 TASK_COMPLETED = 5
 TASK_FAILED = 6
 UNTIL_THE_ACTIVITY = [{"EventType": 12}, {"EventType": 0, "Version": ""}, {"EventType": 4, "EventId": 0}]
@@ -173,7 +199,7 @@ def orchestrate(recipe, invoice):
     functions = {function.get_function_name(): function.get_user_function() for function in recipe.functions}
     try:
         outcome = {"EventType": TASK_COMPLETED, "Result": json.dumps(functions["charge_invoice"](invoice))}
-    except (Rejection, TimeoutError) as error:
+    except (Rejection, NotPerformed, TimeoutError) as error:
         outcome = {"EventType": TASK_FAILED, "Reason": type(error).__name__, "Details": ""}
 
     events = [*UNTIL_THE_ACTIVITY, outcome | {"TaskScheduledId": 0}]
@@ -186,24 +212,47 @@ def orchestrate(recipe, invoice):
 def recipe():
     recipe = load_durable()
     recipe.functions = recipe.app.get_functions()
-    with Harness(recipe.app):
+    with Harness(recipe.app) as recipe.harness:
         yield recipe
 
 
-def test_two_orchestrations_of_one_invoice_charge_it_once(recipe, caplog):
-    caplog.set_level(logging.INFO)
-    receipts = [orchestrate(recipe, {"invoiceId": "A-17"})["output"] for _ in range(2)]
-    assert receipts == ["receipt-A-17"] * 2
-    assert caplog.text.count("Charged invoice") == 1
+@pytest.fixture
+def charge(monkeypatch):
+    """Stands for the log line with which the activity charges."""
+    monkeypatch.setattr(logging, "info", Mock())
+    return logging.info
 
 
-def test_an_orchestrator_does_not_continue_past_a_payment_in_doubt(recipe, monkeypatch):
-    def time_out(*_):
-        raise TimeoutError
+@pytest.mark.parametrize("days", [0, 27])
+async def test_two_orchestrations_of_one_invoice_charge_it_once(recipe, charge, days):
+    first = orchestrate(recipe, {"invoiceId": "A-17"})
+    await recipe.harness.advance(timedelta(days=days))
+    second = orchestrate(recipe, {"invoiceId": "A-17"})
 
-    with monkeypatch.context() as patch:
-        patch.setattr(logging, "info", time_out)
-        with pytest.raises(Exception, match="TimeoutError"):
-            orchestrate(recipe, {"invoiceId": "A-17"})
+    assert first["output"] == second["output"] == "receipt-A-17"
+    assert charge.call_count == 1
+
+
+@pytest.mark.parametrize("days", [0, 60])
+async def test_an_orchestrator_does_not_continue_past_a_payment_in_doubt(recipe, charge, days):
+    charge.side_effect = [TimeoutError, None]
+    with pytest.raises(Exception, match="TimeoutError"):
+        orchestrate(recipe, {"invoiceId": "A-17"})
+
+    await recipe.harness.advance(timedelta(days=days))
     with pytest.raises(Exception, match="Uncertain"):
         orchestrate(recipe, {"invoiceId": "A-17"})
+    assert charge.call_count == 1
+
+
+async def test_a_declined_charge_fails_its_orchestration_and_a_later_one_pays_once(recipe, charge):
+    charge.side_effect = [NotPerformed("The card was declined."), None]
+    with pytest.raises(Exception, match="NotPerformed"):
+        orchestrate(recipe, {"invoiceId": "A-17"})
+
+    await recipe.harness.advance(timedelta(days=13))
+    receipts = [orchestrate(recipe, {"invoiceId": "A-17"})["output"] for _ in range(2)]
+
+    assert receipts == ["receipt-A-17"] * 2
+    assert charge.call_count == 2
+    assert recipe.harness.rejected() == []

@@ -5,9 +5,13 @@ from datetime import UTC, datetime, timedelta
 
 import pytest
 
+from shared.app import Every
+from shared.idempotency import Occurrence
 from shared.testing import Harness
 
-from .pages import load
+from .pages import app_of, imported, load
+
+DAY = timedelta(days=1)
 
 
 @pytest.mark.parametrize(
@@ -58,3 +62,69 @@ async def test_every_day_is_charged_once_after_a_tenants_step_has_failed_for_day
     await harness.seed("fees", "globex", {"id": "balance", "cents": 0})
     await harness.run_timer("fees")
     assert await days_paid(harness) == dict.fromkeys(("acme", "globex", "initech"), days + 1)
+
+
+def page_with(*edits):
+    """Return the page's module, with each pair's first text replaced by its second."""
+    source = app_of("timers.md")
+    for old, new in edits:
+        before, found, after = source.rpartition(old)
+        assert found
+        source = before + new + after
+    return imported(source)
+
+
+async def test_a_monthly_fee_is_charged_once_a_month_despite_downtime_and_a_long_failure():
+    page = page_with(
+        ("day += DAY", "day = (day + 31 * DAY).replace(day=1)"),
+        ("(occurrence.due + DAY)", "(occurrence.due + 31 * DAY).replace(day=1)"),
+    )
+    harness = Harness(page.app, now=datetime(2026, 1, 1, 12, tzinfo=UTC))
+    directory = {"id": "tenants", "ids": ["acme", "globex"], "next_day": "2026-01-01T00:00:00+00:00"}
+    await harness.seed("fees", "directory", directory)
+
+    async def run_on(month, day):
+        await harness.run_timer("fees", datetime(2026, month, day, 12, 30, tzinfo=UTC))
+
+    for month, day in [(1, 1), (1, 29), (1, 31), (2, 1), (2, 28)]:
+        await run_on(month, day)
+    assert await days_paid(harness) == {"acme": 2, "globex": 2}
+
+    await harness.seed("fees", "globex", {"id": "balance", "cents": "not a number"})
+    for month, day in [(3, 1), (3, 31), (5, 15)]:
+        with pytest.raises(TypeError):
+            await run_on(month, day)
+
+    await harness.seed("fees", "globex", {"id": "balance", "cents": 1000})
+    await run_on(12, 31)
+    assert await days_paid(harness) == {"acme": 12, "globex": 12}
+
+
+@pytest.mark.parametrize(
+    ("container", "days_back", "days"),
+    [("fees", 0, 65), ("fees", 27, 65), ("fees", 28, 66), ("reports", 0, 60)],
+    ids=["as the note says", "27 days back", "28 days back charges again", "left in reports charges nobody"],
+)
+async def test_the_upgrade_note_for_the_earlier_tenants_recipe(container, days_back, days):
+    async def earlier_fees_due(now):
+        for tenant in ("acme", "globex"):
+            yield Occurrence("daily-fee", Every(DAY).latest(now), step=tenant)
+
+    # Up to version 0.11.0, a timer's markers lasted 28 days.
+    page = page_with(("due=fees_due", "due=lambda now: deployed_due(now), retention=28 * DAY"))
+    page.deployed_due = earlier_fees_due
+    harness = Harness(page.app)
+    for _ in range(60):
+        await harness.advance(DAY)
+        await harness.run_timer("fees")
+
+    await harness.advance(timedelta(hours=1))
+    page.deployed_due = page.fees_due
+    next_day = Every(DAY).latest(harness.now) - days_back * DAY
+    directory = {"id": "tenants", "ids": ["acme", "globex"], "next_day": next_day.isoformat()}
+    await harness.seed(container, "directory", directory)
+    for _ in range(6):
+        await harness.run_timer("fees")
+        await harness.advance(DAY)
+
+    assert await days_paid(harness) == {"acme": days, "globex": days}
