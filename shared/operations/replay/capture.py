@@ -83,18 +83,17 @@ class CaptureReader:
             split_event_grid=self.subscribed.split_event_grid,
         )
         deliveries = tuple(arrival.delivery for arrival in arrivals)
-        return Record(number, deliveries, captured_at=window.began_at if window else None)
+        return Record(
+            number,
+            deliveries,
+            captured_at=window.began_at if window else None,
+            captured_properties=_as_captured(deliveries[0], event) if deliveries else None,
+        )
 
 
 def _delivery(event: Mapping[str, Any], hub: str) -> Delivery:
     """Convert a captured event to a `Delivery` object with the fields that the Functions host would provide."""
     system = event["SystemProperties"] or {}
-    partition_key = _text(system.get("x-opt-partition-key"))
-
-    # Capture keeps the sequence number in a field of its own, and lacks the names that the host adds.
-    number = event["SequenceNumber"]
-    added = {"x-opt-sequence-number": number, "SequenceNumber": number, "PartitionKey": partition_key}
-
     return Delivery(
         source=hub,
         message_id=_text(system.get("message-id")),
@@ -103,13 +102,27 @@ def _delivery(event: Mapping[str, Any], hub: str) -> Delivery:
         # deduplication marker before it runs the handler.
         attempt=2,
         properties=_as_from_host(event["Properties"] or {}),
-        system_properties=_as_from_host(system | added),
+        system_properties=_as_from_host(system | _added_by_host(event)),
         content_type=_text(system.get("content-type")),
         subject=_text(system.get("subject")),
-        partition_key=partition_key,
+        partition_key=_text(system.get("x-opt-partition-key")),
         correlation_id=_text(system.get("correlation-id")),
         enqueued_at=_enqueued_at(event["EnqueuedTimeUtc"]),
     )
+
+
+def _added_by_host(event: Mapping[str, Any]) -> dict[str, Property]:
+    """Return the system properties that the host has, and that Capture lacks or keeps in a field of its own."""
+    number = event["SequenceNumber"]
+    partition_key = _text((event["SystemProperties"] or {}).get("x-opt-partition-key"))
+    return {"x-opt-sequence-number": number, "SequenceNumber": number, "PartitionKey": partition_key}
+
+
+def _as_captured(delivery: Delivery, event: Mapping[str, Any]) -> dict[str, object]:
+    """Return a delivery's system properties with the file's own values. Those that a resubmitted copy carries stay."""
+    captured = event["SystemProperties"] or {}
+    added = _added_by_host(event).keys() - captured.keys()
+    return {name: captured.get(name, value) for name, value in delivery.system_properties.items() if name not in added}
 
 
 def _as_from_host(properties: Mapping[str, Any]) -> Mapping[str, Property]:

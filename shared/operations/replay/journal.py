@@ -80,13 +80,15 @@ class Journal:
             self._append({"version": _VERSION, "file": file.name, "start": start, **asdict(batch)})
 
     def _digest(self, records: Iterable[Record]) -> str:
+        """Hash a batch. The result must be the same in every release, or a resumed replay starts again."""
         digest = hashlib.sha256(ascii(self._target).encode())
         for index, record in enumerate(records):
             digest.update(b"-" if record.unreadable else b"+")
             for each in record.deliveries:
                 ids = each.source, each.message_id, each.partition_key, each.session_id, each.correlation_id
                 content = each.subject, each.content_type, each.meaning, len(each.body)
-                digest.update(ascii((index, ids, content, {**each.properties}, {**each.system_properties})).encode())
+                system = each.system_properties if record.captured_properties is None else record.captured_properties
+                digest.update(ascii((index, ids, content, {**each.properties}, {**system})).encode())
                 digest.update(each.body)
         return digest.hexdigest()
 

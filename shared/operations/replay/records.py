@@ -1,6 +1,6 @@
 """Defines the types for reading messages from files for the `replay` command. All file formats share them."""
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from datetime import datetime
 from typing import BinaryIO, Protocol
@@ -30,6 +30,8 @@ class Record:
     """For an Event Hubs Capture file, the start of the file's time window."""
     subject: str | None = None
     """The message's Service Bus subject. The `subject` of an event in it is that event's type instead."""
+    captured_properties: Mapping[str, object] | None = None
+    """For a Capture file, the system properties without the conversion to the host's form. The journal hashes these."""
 
 
 class Read(Protocol):

@@ -13,7 +13,10 @@ import pytest
 from shared.app import Runtime
 from shared.idempotency import Delivery
 from shared.operations.replay.capture import CaptureReader, Window
+from shared.operations.replay.files import File
+from shared.operations.replay.journal import Journal
 from shared.operations.replay.records import Damaged, Record
+from shared.operations.replay.report import Report
 from shared.transports.event_batch import arrivals_in
 from shared.transports.event_hubs import StreamConsumer
 from tests.support.captured import PATH, captured
@@ -100,6 +103,45 @@ def test_a_system_property_has_the_value_that_the_host_passes(name, from_host):
     sent = Sent(key="sku-1", system={"iothub-connection-device-id": "door-1", "x-opt-kafka-key": b"till-4"})
     [event] = deliveries(read(captured([sent])))
     assert event.system_properties[name] == from_host
+
+
+KAFKA = {"x-opt-kafka-key": b"till-4"}
+CARRIED = {"idempotency.systemProperties": '{"iothub-connection-device-id": "door-1"}'}
+JOURNALED = {
+    "a plain event": (movement(), "9e35a1e55e95876ec45678f06fd025c3d2fd7703040a2d73116afd3e3460c3ce"),
+    "a Kafka key": (
+        Sent(key="sku-1", system=KAFKA),
+        "dda4c48b3d8e8b3edc7d5d2ecdbe4da4ea49c76e099d3614912aace8b2b5f4a0",
+    ),
+    "a captured sequence number": (
+        Sent(system={"x-opt-sequence-number": FIRST, **KAFKA}),
+        "519fa11442befebbb05c5a8adcbef7d78f782443f5f53cb2eb55bdb54980d309",
+    ),
+    "a resubmitted copy": (
+        Sent(properties=CARRIED, system=KAFKA),
+        "25ca73d3644512a4999c5f45aa836a97c32017bf1973847e9d993974acdc122b",
+    ),
+    "events in an event": (
+        Sent(body=BATCHED, system={"content-type": "application/json"}),
+        "5de9d18188cf2f2fc2180f4c85a959114b3abe8e84322220dc5698b536b8b690",
+    ),
+}
+"""Each event with the digest that version 0.12.0 wrote for it."""
+
+
+@pytest.mark.parametrize(("sent", "digest"), JOURNALED.values(), ids=JOURNALED)
+def test_a_journal_of_an_earlier_release_applies_unless_a_system_property_has_changed(sent, digest, tmp_path):
+    """Without its journal, a replay applies again the events whose markers have expired."""
+    line = {"version": 2, "file": PATH, "start": 0, "entries": 1, "report": {"processed": 1}, "retry": []}
+    path = tmp_path / "journal"
+    path.write_text(f'{{"consumer": "doors", "dryRun": false}}\n{json.dumps(line | {"digest": digest})}\n')
+    file = File(PATH, size=0, changed_at=datetime(2026, 1, 31, tzinfo=UTC), open=None)
+
+    def resumed(event):
+        return Journal(path, "doors", dry_run=False).resume(file, 0, read(captured([event])))
+
+    assert resumed(sent) == (Report(processed=1), [])
+    assert resumed(replace(sent, system={**sent.system, "x-opt-kafka-key": b"till-5"})) == (Report(), range(1))
 
 
 def test_a_file_that_is_not_avro_is_reported_as_damaged() -> None:
