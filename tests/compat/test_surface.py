@@ -1,6 +1,7 @@
 """Tests that the public names, parameters, flags, routes and make targets of earlier releases still exist."""
 
 import json
+import re
 import subprocess
 import sys
 from importlib import import_module
@@ -9,7 +10,7 @@ import pytest
 
 import shared
 from shared.compat.aliases import ALIASES
-from tests.compat.recorded import ROOT, SNAPSHOT
+from tests.compat.recorded import RELEASES, ROOT, SNAPSHOT
 
 
 def accepts_calls_of(old, new):
@@ -89,3 +90,8 @@ def test_a_breaking_change_is_detected(new):
 
 def test_a_removed_parameter_is_detected():
     assert not is_compatible("(a b= * c)", "(a b=)")
+
+
+def test_the_changelog_has_the_commit_of_each_release():
+    commits = re.findall(r"^## .+, commit `(\w+)`$", (ROOT / "CHANGELOG.md").read_text(), re.MULTILINE)
+    assert commits == list(reversed(RELEASES))

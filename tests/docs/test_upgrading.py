@@ -8,7 +8,6 @@ import subprocess
 import pytest
 
 from shared import __version__
-from tests.compat.recorded import RELEASES
 
 from .pages import ROOT, path_of
 
@@ -17,15 +16,11 @@ PAGE = path_of("upgrading.md").read_text()
 [PULL] = re.findall(r"^git pull .*? main", PAGE, re.MULTILINE)
 IDENTITY = {f"GIT_{role}_{part}": "shop" for role in ("AUTHOR", "COMMITTER") for part in ("NAME", "EMAIL")}
 OLD = {"library.py": "version = 1\n", "moved.py": "steps = 3\n", "function_app.py": "sample = True\n"}
-HEADINGS = re.findall(r"^## (.+)", (ROOT / "CHANGELOG.md").read_text(), re.MULTILINE)
-
-
-def test_the_changelog_has_the_commit_of_each_release():
-    assert re.findall(r"commit `(\w+)`", "\n".join(reversed(HEADINGS))) == list(RELEASES)
 
 
 def test_each_version_in_the_changelog_links_to_the_notes_for_upgrading_to_it():
-    links = dict(re.findall(r"\[([\d.]+)\]\(docs/reference/upgrade-notes.md#from-.+-to-(\d+)\)", "\n".join(HEADINGS)))
+    heading = r"^## \[([\d.]+)\]\(docs/reference/upgrade-notes.md#from-.+-to-(\d+)\)"
+    links = dict(re.findall(heading, (ROOT / "CHANGELOG.md").read_text(), re.MULTILINE))
     versions = re.findall(r"^## From .+ to (.+)", path_of("reference/upgrade-notes.md").read_text(), re.MULTILINE)
 
     assert versions[0] == __version__
