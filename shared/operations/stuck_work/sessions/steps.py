@@ -136,8 +136,8 @@ def in_unread_entity(session: str, letter: FailedMessage, if_not_found: Step) ->
     """
     repair = repairing(
         session,
-        "If the consumer has moved from there, repair the session with the version that read it, deployed and checked "
-        "out.",
+        "If this consumer used to read that queue or subscription, deploy and check out the version of your app that "
+        "read it. Then repair the session.",
     )
     conditional = replace(if_not_found, advice=f"Only if that dead letter is another app's: {if_not_found.advice}")
     advice = "A dead letter with the awaited id is in a queue or subscription that this code does not read."
