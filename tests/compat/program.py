@@ -106,6 +106,8 @@ BACKLOG = [f"step-{number}" for number in range(25)]
 """The ids that a blocked session waits for. The last five are in slots behind its fence."""
 VISITS = ("visit-1", "visit-2")
 """The ids of two blocked sessions that share a partition."""
+KAFKA_PROPERTIES = {"x-opt-kafka-key": "bTE=", "reply-to": "replies"}
+"""System properties that a resubmitted copy carries since version 0.13.0."""
 URLS = ("http://localhost/api/pay?code=k", "http://localhost/api/pay?to=a&code=k")
 
 
@@ -145,12 +147,18 @@ class StoppedClock(Clock):
     sleep = staticmethod(asyncio.sleep)
 
 
-async def fail_for_six_minutes(consumer, id):
+def hub_event(device, sequence_number=7):
+    """Return the fields of a hub's event that differs from another device's only in a system property."""
+    system = {"SequenceNumber": sequence_number, "iothub-connection-device-id": device}
+    return {"properties": {"type": "Moved"}, "attributes": {"tenant": "t"}, "system_properties": system}
+
+
+async def fail_for_six_minutes(consumer, id, **more):
     """Deliver an event, and return the outcome of its redelivery six minutes later."""
     with suppress(RuntimeError):
-        await deliver(consumer, id)
+        await deliver(consumer, id, **more)
     await consumer.clock.sleep(360)
-    return await deliver(consumer, id)
+    return await deliver(consumer, id, **more)
 
 
 class Program:
@@ -291,6 +299,11 @@ class Program:
 
     def counting_crashes(self, handler=nothing):
         return self.consumer("crashing", handler, counts_crashes=True, clock=Clock())
+
+    async def redeliver_with_identity(self, order, handler=nothing, attempt=2):
+        """Deliver a message that shares its id and body with those of other orders."""
+        consumer = replace(self.counting_crashes(handler), identity=lambda delivery: delivery.properties["order"])
+        return await deliver(consumer, "shared", attempt=attempt, properties={"order": order})
 
     def ordering(self, call, clock, cents=5):
         """Build a consumer with one step of each kind. Each awaits `call(effect name, idempotency key)`."""

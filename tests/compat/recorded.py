@@ -18,6 +18,7 @@ RELEASES = (
     "52c8d261",
     "7b3fb5a3",
     "73e93e38",
+    "05ff0277",
 )
 HERE = Path(__file__).parent
 ROOT = HERE.parents[1]

@@ -1,4 +1,4 @@
-"""A test app for the formats of version 0.12.0: a `once` function that stops its keys, and has a Service Bus trigger.
+"""A test app for the formats since 0.12.0: a `once` function that stops its keys, and has a Service Bus trigger.
 
 It must import nothing from the tests, because it is also run with a release's code to record the test data.
 """
@@ -12,6 +12,7 @@ from azure.functions.servicebus import ServiceBusMessage
 from shared.app import IdempotentApp
 
 RETENTION = timedelta(days=28)
+ADDRESSES = {"to": "finance", "reply_to": "replies", "reply_to_session_id": "clerk-1"}
 
 
 def create_app(*, crashes=False):
@@ -32,6 +33,7 @@ def create_app(*, crashes=False):
 app, refund = create_app()
 
 
-def request(message_id, properties=None):
-    properties = properties or {}
-    return ServiceBusMessage(message_id=message_id, body=b"{}", application_properties=properties, user_properties={})
+def request(message_id, properties=None, **fields):
+    return ServiceBusMessage(
+        message_id=message_id, body=b"{}", application_properties=properties or {}, user_properties={}, **fields
+    )

@@ -15,6 +15,7 @@ from unittest.mock import AsyncMock, patch
 from program import (
     BACKLOG,
     EVENT_PARTS,
+    KAFKA_PROPERTIES,
     LARGE_VERSION,
     ORIGINAL,
     PARKED,
@@ -28,6 +29,7 @@ from program import (
     StoppedClock,
     deliver,
     fail_for_six_minutes,
+    hub_event,
     messages,
     reinterpreted,
     word,
@@ -48,6 +50,7 @@ SINCE_0_9 = Path("shared/relay/fan_out.py").is_file()
 SINCE_0_10 = Path("shared/operations/environment/cosmos_throttling.py").is_file()
 SINCE_0_11 = Path("shared/idempotency/ordering/session_documents.py").is_file()
 SINCE_0_12 = Path("shared/idempotency/ordering/early_versions.py").is_file()
+SINCE_0_13 = Path("shared/operations/failed_messages/changed_copies.py").is_file()
 REPLAY = """
 import runpy, sys
 from contextlib import suppress
@@ -60,11 +63,12 @@ runpy.run_module("ops.replay", run_name="__main__", alter_sys=True)
 """
 CRASH = """
 import asyncio, os
-from program import Program, deliver
+from program import Program, deliver, hub_event
 from shared import wiring
 async def crash(*_):
     os._exit(9)
-asyncio.run(deliver(Program(wiring.App(os.environ), None).counting_crashes(crash), "fatal", attempt=2))
+program = Program(wiring.App(os.environ), None)
+asyncio.run({delivery})
 """
 
 
@@ -93,6 +97,9 @@ async def write(folder):
             notes["replacesShared"] = await write_shared_ids()
         if SINCE_0_12:
             notes["onceCopy"] = await write_stopped_keys()
+        if SINCE_0_13:
+            notes["carriedProperties"] = carried_properties()
+            notes["deadLetterCopy"] = await copy_of_dead_letter()
         (folder / "sent.json").write_text(json.dumps(notes, indent=1))
         await write_documents(program)
     if has_decorators:
@@ -107,6 +114,9 @@ async def write(folder):
         await write_given_up_outbox_message()
     if SINCE_0_12:
         await write_early_version(program)
+    if SINCE_0_13:
+        await write_addressed_row()
+        await write_renamed_records(program)
     if SINCE_0_3:
         await write_added_fields(program)
         await write_failures(program)
@@ -252,9 +262,15 @@ async def write_added_fields(program):
 async def write_failures(program):
     with suppress(RuntimeError):
         await fail_for_six_minutes(program.failing(Clock()), "old")
+    await kill_three_workers('deliver(program.counting_crashes(crash), "fatal", attempt=2)')
+
+
+async def kill_three_workers(delivery):
+    """`delivery` is the source of an expression that delivers a message to the handler `crash`."""
+    script = CRASH.format(delivery=delivery)
     settings = os.environ | {"PYTHONPATH": os.pathsep.join([str(Path.cwd()), str(Path(__file__).parent)])}
     for _ in range(3):
-        worker = await asyncio.create_subprocess_exec(sys.executable, "-c", CRASH, env=settings)
+        worker = await asyncio.create_subprocess_exec(sys.executable, "-c", script, env=settings)
         assert await worker.wait() == 9
 
 
@@ -511,6 +527,68 @@ async def write_stopped_keys():
     finally:
         await services.close()
     return {"messageId": copy.message_id, "properties": copy.properties}
+
+
+def carried_properties():
+    """Return the properties that the commands add to the copy of an event from a Kafka producer."""
+    from shared.transports.resubmission import sent_again
+
+    system = KAFKA_PROPERTIES | {"SequenceNumber": 7}
+    return sent_again(lib.Delivery(source="q", message_id="kafka", body=b"{}", system_properties=system), "q", "inbox")
+
+
+async def copy_of_dead_letter():
+    """Return the copy that the commands make of a `once` function's dead letter, if its queue detects duplicates."""
+    from stopping_app import app as stopping_app
+
+    from shared.operations.environment.services import Services
+    from shared.operations.environment.target import Target
+    from shared.operations.failed_messages import once_queues
+    from shared.operations.failed_messages.edits import Edit
+    from shared.operations.failed_messages.model import FailedMessage, OpenMessage
+    from shared.operations.failed_messages.once_dead_letters import OnceQueue
+
+    delivery = lib.Delivery(source="refunds", message_id="dead", body=b"{}")
+    failed = FailedMessage(
+        name="refund:1",
+        consumer="refund",
+        source="refunds",
+        reason="MaxDeliveryCountExceeded",
+        description="",
+        message_id="dead",
+        since=START,
+        body_bytes=2,
+    )
+    services = Services.of(stopping_app, Target("release", os.environ))
+    try:
+        source = once_queues.by_name(services)["refund"]
+        key = once_queues.key_of(services, source, delivery).digest
+        letter = OpenMessage(failed=failed, delivery=delivery, remove=AsyncMock(), key=key)
+        with patch.object(OnceQueue, "_why_dropped", return_value="the queue detects duplicates"):
+            copy, _ = await OnceQueue(services, services, source).plan(letter, Edit(), beyond_retention=True)
+    finally:
+        await services.close()
+    return {"messageId": copy.delivery.message_id, "properties": copy.delivery.properties}
+
+
+async def write_addressed_row():
+    """Stop a key, which parks its message with its session id and its addresses."""
+    from stopping_app import ADDRESSES, create_app, request
+
+    _, refund = create_app(crashes=True)
+    message = request("addressed", session_id="customer-1", **ADDRESSES)
+    with patch.object(lib.SystemClock, "now", return_value=START), suppress(asyncio.CancelledError):
+        await refund(message)
+    with patch.object(lib.SystemClock, "now", return_value=START + timedelta(hours=1)):
+        assert await refund(message) is None
+
+
+async def write_renamed_records(program):
+    """Write the failure and attempt records whose names cover an event's properties, or a message's key."""
+    with suppress(RuntimeError):
+        await fail_for_six_minutes(program.failing(Clock()), "event", **hub_event("failing"))
+    await kill_three_workers('deliver(program.counting_crashes(crash), "event", attempt=2, **hub_event("fatal"))')
+    await kill_three_workers('program.redeliver_with_identity("fatal", crash)')
 
 
 def write_journal(folder):
