@@ -12,6 +12,8 @@ from dataclasses import replace
 from datetime import timedelta
 from functools import partial
 from types import SimpleNamespace
+from typing import Protocol, runtime_checkable
+from unittest.mock import AsyncMock, patch
 
 import pytest
 from opentelemetry import trace
@@ -342,6 +344,37 @@ async def test_async_handlers_can_use_a_kept_store_like_their_own(keep, use):
 
     consumer = consumer_of(handle, app)
     assert [await consumer.consume(delivery(id), patience=0) for id in ("m1", "m2")] == [Processed("absent")] * 2
+
+
+@runtime_checkable
+class Reads(Protocol):
+    async def read(self, partition, id): ...
+    async def read_many(self, partition, ids): ...
+    async def read_across(self, places): ...
+    async def find(self, partition, where, *, limit): ...
+
+
+async def test_a_store_passes_a_check_against_a_runtime_protocol():
+    app = IdempotentApp(database="bank")
+    box = app.container("box", partition_key="/owner")
+
+    async def handle(message: dict, work):
+        return isinstance(box.store, Reads)
+
+    assert await consumer_of(handle, app).consume(delivery(), patience=0) == Processed(True)
+
+
+async def test_an_apps_test_can_patch_a_stores_method():
+    app = IdempotentApp(database="bank")
+    box = app.container("box", partition_key="/owner")
+
+    async def handle(message: dict, work):
+        store = box.store
+        with patch.object(store, "read", AsyncMock(return_value="patched")):
+            patched = await store.read("a", "x")
+        return [patched, await store.read("a", "x")]
+
+    assert await consumer_of(handle, app).consume(delivery(), patience=0) == Processed(["patched", None])
 
 
 async def test_a_handler_can_repeat_an_effect_that_captures_a_store():
