@@ -70,3 +70,13 @@ DIFFERENT = [
 
 def test_different_expressions_have_different_texts():
     assert len({syntax_text(ast.parse(each)) for each in DIFFERENT}) == len(DIFFERENT)
+
+
+@pytest.mark.parametrize("source", ["import json", "from json import loads"])
+def test_the_field_that_python_3_15_adds_to_an_import_changes_no_text(source, monkeypatch):
+    (statement,) = ast.parse(source).body
+    expected = syntax_text(statement)
+
+    monkeypatch.setattr(type(statement), "_fields", (*statement._fields, "is_lazy"))
+    statement.is_lazy = 0
+    assert syntax_text(statement) == expected
