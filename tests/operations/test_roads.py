@@ -104,7 +104,6 @@ ALLOWED = [
     ),
     Allowed(f"{REPLAYS}|Harness", ".*", r"properties\[(list|array)\]", "Only a broker's message can have lists."),
     Allowed("JSON lines", "hub", "source|message_id|position_enqueued_at", "An entry has no position.", "no id"),
-    Allowed("Capture", "hub", f"{TIME}|position_enqueued_at", "Capture has only whole seconds, in one field."),
     Allowed(
         "Capture",
         "hub",
@@ -463,12 +462,10 @@ async def capture(source, live):
             "boolean": "False",
             "ulong": -1,
         }
-        events.append(event_batches.Sent(body=CASES[name].body, system=system, properties=properties))
+        time = members(values, "system_properties")["EnqueuedTimeUtc"]
+        events.append(event_batches.Sent(body=CASES[name].body, system=system, properties=properties, enqueued_at=time))
 
-    now = datetime.now(UTC)
-    await replay(
-        source, f"hub/0/{now:%Y/%m/%d/%H/%M/%S}.avro", captured(events, at=f"{now:%m/%d/%Y %I:%M:%S %p}", first=0)
-    )
+    await replay(source, f"hub/0/{datetime.now(UTC):%Y/%m/%d/%H/%M/%S}.avro", captured(events, first=0))
 
 
 async def in_harness(source, live):
