@@ -1,9 +1,10 @@
-"""Limits the size of external text, such as message ids, before it goes into telemetry.
+"""Limits and quotes external text, such as message ids, before it goes into telemetry.
 
 A message id is at most 128 characters in one protocol, but can be a megabyte in another. Logging it in full would add
 ingestion cost for every delivery, and the log collector might truncate or drop the record.
 """
 
+import json
 from collections.abc import Mapping
 
 type Fields = Mapping[str, str | int | float | None]
@@ -33,6 +34,17 @@ def bounded_id(text: str | None) -> str | None:
 def bounded_text(text: str) -> str:
     """Truncate a description or an error message to 1,024 characters."""
     return _bounded(text, _MAX_TEXT_LENGTH)
+
+
+def quoted(value: str | float | None) -> str:
+    """Write a value as JSON for a log line, and escape only quotes, backslashes and characters that are not printable.
+
+    Text in any language stays readable, but no line break, bidirectional override or terminal code can forge a line.
+    """
+    text = json.dumps(value, ensure_ascii=False)
+    if text.isprintable():
+        return text
+    return "".join(character if character.isprintable() else json.dumps(character)[1:-1] for character in text)
 
 
 class FewNames:

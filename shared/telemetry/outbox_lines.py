@@ -3,7 +3,6 @@
 docs/reference/telemetry.md lists the fields of each record.
 """
 
-import json
 import logging
 
 from ..idempotency import (
@@ -15,7 +14,7 @@ from ..idempotency import (
     SendRefusal,
     TransientFailure,
 )
-from .bounded import Fields, bounded_id, bounded_text
+from .bounded import Fields, bounded_id, bounded_text, quoted
 from .ends import cause_of, text_of
 
 type OutboxEvent = OutboxStaged | OutboxSent | OutboxParked | OutboxWaiting | RelayRetrying
@@ -53,13 +52,14 @@ def sentence(event: OutboxEvent) -> str:
     """Return the log message. For a failure, it includes the operator's next step."""
     match event:
         case OutboxStaged():
-            return f"{event.consumer}: published {_quoted(event.message_id)} to {_quoted(event.destination)}"
+            return f"{event.consumer}: published {_quoted_id(event.message_id)} to {_quoted_id(event.destination)}"
         case OutboxSent():
-            what = f"sent {_quoted(event.message_id)}{' again' if event.again else ''} to {_quoted(event.destination)}"
+            again = " again" if event.again else ""
+            what = f"sent {_quoted_id(event.message_id)}{again} to {_quoted_id(event.destination)}"
             return f"{event.container}: {what}, {event.seconds:.2f} s after it was published"
         case OutboxParked():
-            what = f"{_quoted(event.destination)} permanently rejected {_quoted(event.document)}"
-            why = f"{event.reason}, {json.dumps(bounded_text(event.description))}"
+            what = f"{_quoted_id(event.destination)} permanently rejected {_quoted_id(event.document)}"
+            why = f"{event.reason}, {quoted(bounded_text(event.description))}"
             next = _RETRIED_AUTOMATICALLY if event.key_waits else _SEND_AGAIN
             return f"{event.container}: {what}: {why}. {_NEXT_STEP[event.reason]} {next}"
         case OutboxWaiting(oldest=0.0):
@@ -69,8 +69,8 @@ def sentence(event: OutboxEvent) -> str:
             advice = "Run `outbox list`, and see the RelayRetrying and OutboxParked logs for the cause."
             return f"{event.container}: {what}. {advice}"
         case RelayRetrying():
-            where = f"for {_quoted(event.destination)}" if event.destination else "to be read or marked"
-            what = f"{event.waiting} messages {where} will be retried: {json.dumps(_error(event))}"
+            where = f"for {_quoted_id(event.destination)}" if event.destination else "to be read or marked"
+            what = f"{event.waiting} messages {where} will be retried: {quoted(_error(event))}"
             return f"{event.container}: {what}. {_advice(event)}"
 
 
@@ -136,6 +136,6 @@ def _error(event: RelayRetrying) -> str:
     return bounded_text(str(event.cause) if event.refusal else text_of(event.cause))
 
 
-def _quoted(text: str) -> str:
-    """Truncate and JSON-quote a value from an outbox document, so that a line break in it cannot forge a log line."""
-    return json.dumps(bounded_id(text))
+def _quoted_id(text: str) -> str:
+    """Truncate and quote a value from an outbox document, which another program may have written."""
+    return quoted(bounded_id(text))
