@@ -3,7 +3,7 @@
 A failure that should be retried, such as a `TransientFailure` or an unexpected exception, is raised instead.
 """
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from datetime import datetime
 
 from .errors import Reason
@@ -68,6 +68,8 @@ class Rejected:
     """The stable reason code."""
     description: str
     """The cause, written for an operator. It never contains the body."""
+    is_from_library: bool = field(default=False, kw_only=True, compare=False, repr=False)
+    """Whether the library wrote `description`, rather than the app. An HTTP client may then get another text."""
 
 
 type Outcome = Processed | Duplicate | Stale | Busy | Rejected

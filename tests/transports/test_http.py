@@ -194,7 +194,9 @@ def test_each_outcome_has_a_status_and_only_4xx_has_details(
 ) -> None:
     response = response_to(outcome, created("/"))
     assert problem_in(response) == (status, type)
-    assert (json.loads(response.get_body()).get("detail") == "why") == (status < 500)
+    detail = json.loads(response.get_body()).get("detail")
+    assert (detail is not None) == (status < 500)
+    assert (detail == "why") == (status < 500 and type != "busy")
     assert ("Retry-After" in response.headers) == (type == "busy")
 
 
