@@ -25,14 +25,15 @@ OPERATIONS = {
         "Lift refusal",
         effects.lift,
         "allowed to run again",
-        "The message can be resubmitted. Completed calls are not repeated.",
+        "The message can run again. Completed calls are not repeated.",
         (effects.UNACCOUNTED,),
     ),
     "effects/close": Operation(
         "Close",
         effects.close,
         "closed",
-        "Records that you reversed or completed the calls by hand. Copies of the message are refused.",
+        "Records that you reversed or completed the calls by hand. Copies of the message are refused, and a timer "
+        "skips the occurrence for good.",
         (effects.UNACCOUNTED, effects.UNCOMMITTED),
         destructive=True,
     ),
@@ -86,7 +87,7 @@ def resolution(form: Mapping[str, object]) -> Operation:
         f"{'Correct' if correct else 'Resolve'} {effect}",
         partial(effects.resolve, effect=effect, result=result, correct=correct),
         "resolved as done" if result else "resolved as not done",
-        f"After resubmission, the handler receives this result: {text}"
+        f"When the message runs again, the handler receives this result: {text}"
         if result
-        else "After resubmission, the call is made again.",
+        else "When the message runs again, the call is made again.",
     )

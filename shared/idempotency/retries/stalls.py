@@ -24,8 +24,11 @@ def ways_out(*, sessions: bool) -> str:
         "Fix the cause, raise Refused for a message that cannot succeed, or shorten Holding.longest, which does not "
         "apply while the database is down, or while all external calls fail."
     )
-    more_sessions = " If only some sessions fail, you can also raise maxConcurrentSessions in host.json."
-    return advice + more_sessions if sessions else advice
+    for_sessions = (
+        " Nor does it apply to a session whose partition is full. "
+        "If only some sessions fail, you can also raise maxConcurrentSessions in host.json."
+    )
+    return advice + for_sessions if sessions else advice
 
 
 @dataclass(slots=True, eq=False)
