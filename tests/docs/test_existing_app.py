@@ -18,6 +18,7 @@ from shared.testing import Harness
 from tests.app.once.triggers import TRIGGERS, blob
 from tests.operations.conftest import azurite  # noqa: F401
 
+from .grid_events import EVENT_SCHEMAS, grid_event
 from .pages import load, path_of
 
 GUIDE = path_of("existing-app.md").read_text()
@@ -66,6 +67,12 @@ async def test_each_identity_skips_a_copy_and_runs_the_next_message(trigger):
 
     runs = await runs_for(IDENTITIES[trigger], [first, copy, following], datetime=Clock)
     assert list(map(id, runs)) == [id(first), id(following)]
+
+
+@pytest.mark.parametrize("schema", EVENT_SCHEMAS)
+async def test_events_with_one_id_are_copies_only_if_they_have_one_source(schema):
+    events = [grid_event(schema, source) for source in ("/orders", "/invoices", "/orders")]
+    assert await runs_for(IDENTITIES["Event Grid"], events) == events[:2]
 
 
 async def test_a_blob_client_runs_once_for_each_upload(azurite):  # noqa: F811

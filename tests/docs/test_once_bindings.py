@@ -20,6 +20,7 @@ from shared.testing import Harness
 from tests.app.once.triggers import TRIGGERS, blob
 
 from . import ledger
+from .grid_events import EVENT_SCHEMAS, grid_event
 from .pages import load, path_of, runnable_pages, source_of
 
 pytestmark = pytest.mark.filterwarnings("ignore:azure.functions df_loads was called without expected_type")
@@ -106,6 +107,13 @@ def test_a_copy_is_skipped(page, function):
     for _ in range(2):
         getattr(page, function)(MESSAGES[function]())
     assert len(page.applied()) == 1
+
+
+@pytest.mark.parametrize("schema", EVENT_SCHEMAS)
+def test_another_sources_event_with_the_same_id_is_not_a_copy(page, schema):
+    for source in ("/orders", "/invoices", "/orders"):
+        page.save_notification(grid_event(schema, source))
+    assert page.applied() == ["1001", "1001"]
 
 
 @pytest.mark.parametrize("function", BATCHES)
