@@ -17,6 +17,7 @@ ROOT = Path(__file__).parents[2]
 TUTORIAL = "getting-started.md"
 _BLOCK = re.compile(r'^```python(?: title="function_app\.py")?\n(.*?)^```$', re.MULTILINE | re.DOTALL)
 _FILE = re.compile(r'^```python title="(\w+)\.py"\n(.*?)^```$', re.MULTILINE | re.DOTALL)
+_BORROWED = re.compile(r"needs the file \[`(\w+)\.py`\]\(([\w-]+\.md)")
 
 
 def path_of(page: str) -> Path:
@@ -47,8 +48,14 @@ def app_of(page: str) -> str:
 
 
 def files_of(page: str) -> dict[str, str]:
-    """Return the source of each Python file that the page shows with a title, by module name."""
-    return dict(_FILE.findall(path_of(page).read_text(encoding="utf-8")))
+    """Return the source of each Python file that the page shows with a title or borrows, by module name."""
+    text = path_of(page).read_text(encoding="utf-8")
+    return borrowed_files(text) | dict(_FILE.findall(text))
+
+
+def borrowed_files(text: str) -> dict[str, str]:
+    """Return the files of other pages that a page names with the words "needs the file [`NAME.py`](PAGE.md)"."""
+    return {name: files_of(page)[name] for name, page in _BORROWED.findall(text)}
 
 
 @contextmanager

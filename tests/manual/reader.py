@@ -11,7 +11,7 @@ import pytest
 
 from shared.operations.dev.loading import is_loading
 from tests.distribution.terminal import TIMEOUT_SECONDS, Terminal
-from tests.docs.pages import TUTORIAL, path_of
+from tests.docs.pages import TUTORIAL, borrowed_files, path_of
 
 from .transcript import APP_FILE, Command, DevOutput, Edit, Save, contains_lines, matches, steps_of, with_outputs
 
@@ -36,7 +36,8 @@ def follow(page, folder, environment):
     """Fail the test at the first output that differs from the page. With `RECORD`, correct the page instead."""
     text = page.read_text()
     recorded = {}
-    with Reader(folder, environment, steps_of(text), wait=3 if _RECORD else 90) as reader:
+    borrowed = [Save(f"{name}.py", source, append=False) for name, source in borrowed_files(text).items()]
+    with Reader(folder, environment, borrowed + steps_of(text), wait=3 if _RECORD else 90) as reader:
         for step, real in reader.differences():
             if not (_RECORD and isinstance(step, Command)):
                 dev = f"The output of dev ends with:\n{reader.dev_output()[-3000:]}"
