@@ -59,12 +59,12 @@ class World:
     async def park(self, rejected):
         self.parked.append(rejected)
 
-    async def call(self, *, seconds=0, error=None, content=None, after=0, attempt=1, key=KEY, **options):
+    async def call(self, *, seconds=0, error=None, content=None, selected=None, after=0, attempt=1, key=KEY, **options):
         await asyncio.sleep(after)
         delivery = Delivery(source="once", message_id=None, body=b"", attempt=attempt)
         run = Run(self.once, delivery, self.park, hints=self.hints, **options)
         try:
-            if outcome := await run.begin(key, Fingerprint.of(content) if content else NO_FINGERPRINT):
+            if outcome := await run.begin(key, Fingerprint.of(content) if content else NO_FINGERPRINT, selected):
                 return outcome
             began = self.loop.time()
             await asyncio.sleep(seconds)
@@ -257,6 +257,23 @@ def test_a_reused_id_is_parked_only_if_both_calls_have_a_fingerprint():
     assert isinstance(world.run(world.call()), Duplicate)
     assert world.run(world.call(content=b'{"a": 2}')).reason is Reason.FINGERPRINT_MISMATCH
     assert len(world.parked) == 1
+
+
+@pytest.mark.parametrize("seconds", [0, 100], ids=["claimed", "renewed"])
+@pytest.mark.parametrize("stop", [False, True])
+def test_the_claim_of_a_crashed_call_keeps_its_selected_fingerprint(stop, seconds):
+    world = World(stop=stop)
+    selected = Fingerprint.of(b"photo")
+    world.run(world.call(content=b"first try", selected=selected, seconds=seconds, error=Crash()))
+
+    other = world.run(world.call(content=b"other file", selected=Fingerprint.of(b"other")))
+    assert other.reason is Reason.FINGERPRINT_MISMATCH
+
+    second, third = [world.run(world.call(content=content, selected=selected)) for content in (b"second", b"third")]
+    if stop:
+        assert (second.reason, third.reason) == (Reason.UNCERTAIN, Reason.UNCERTAIN)
+    else:
+        assert (second, type(third)) == ("ran", Duplicate)
 
 
 def test_an_outage_is_waited_out():

@@ -34,6 +34,14 @@ def request(
     )
 
 
+def upload(photo: bytes, boundary: str, **route_params: str) -> func.HttpRequest:
+    """Build a multipart request with one file. Clients choose a new boundary for each try."""
+    part = b'Content-Disposition: form-data; name="photo"; filename="a.jpg"\r\n\r\n' + photo
+    body = b"--%b\r\n%b\r\n--%b--\r\n" % (boundary.encode(), part, boundary.encode())
+    headers = {"Idempotency-Key": KEY, "Content-Type": f"multipart/form-data; boundary={boundary}"}
+    return func.HttpRequest("POST", "/", headers=headers, route_params=route_params, body=body)
+
+
 def problem_in(response: func.HttpResponse) -> tuple[int, str]:
     """Return the status code of a `problem+json` error response, and the last part of its `type`."""
     assert response.mimetype == "application/problem+json"

@@ -100,7 +100,7 @@ def _reading(function: Protected, message: object) -> Reading:
     key = fingerprint = None
     with suppress(Rejection):
         key = messages.key_of(function.declaration, message).digest
-        fingerprint = messages.fingerprint_of(function.declaration, message)
+        fingerprint, _ = messages.fingerprints_of(function.declaration, message)
     return Reading(key, fingerprint)
 
 

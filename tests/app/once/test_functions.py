@@ -3,6 +3,7 @@
 import asyncio
 import functools
 import inspect
+import itertools
 import json
 import typing
 from contextlib import nullcontext, suppress
@@ -32,8 +33,9 @@ from starlette.responses import Response
 from local.host.output_messages import messages_of
 from local.host.wire import TypedData
 from shared.app import IdempotentApp, IdempotentBlueprint, SettingsError
-from shared.idempotency import NoStableKey, NotPerformed, Reason, TransientFailure, Unaccounted, UnitOfWork
+from shared.idempotency import Fingerprint, NoStableKey, NotPerformed, Reason, TransientFailure, Unaccounted, UnitOfWork
 from shared.testing import Harness, Message, verify
+from tests.support.http_requests import upload
 
 from .triggers import TRIGGERS, Storage, starlette_request, swallowing
 
@@ -822,6 +824,67 @@ async def test_a_request_for_another_resource_is_not_a_copy():
     )
     harness, requests = Harness(app), [func.HttpRequest("POST", "/", body=b"", route_params={"pen": n}) for n in "112"]
     assert [(await harness.call(work, each)).status_code for each in requests] == [200, 200, 422]
+
+
+def uploads(*, is_async=False, status=201, fingerprint=func.HttpRequest.get_body, **options):
+    """Return a harness, and a route whose response has the number of its run."""
+    app = IdempotentApp()
+    runs = itertools.count(1)
+
+    def save(req):
+        return func.HttpResponse(str(next(runs)), status_code=status)
+
+    async def save_async(req):
+        return save(req)
+
+    protect = app.once("upload", identity=lambda _: "k", fingerprint=fingerprint, **options)
+    route = app.route("upload")(protect(save_async if is_async else save))
+    return Harness(app), route
+
+
+@pytest.mark.parametrize("is_async", [False, True])
+@pytest.mark.parametrize(
+    "fingerprint",
+    [func.HttpRequest.get_body, lambda req: req.url.encode() + req.get_body()],
+    ids=["the body", "the body and more"],
+)
+async def test_a_retried_upload_gets_the_first_response_although_its_boundary_is_new(is_async, fingerprint):
+    harness, route = uploads(is_async=is_async, fingerprint=fingerprint)
+    await harness.call(route, upload(b"cat", "first"))
+
+    retry = await harness.call(route, upload(b"cat", "second"))
+    assert (retry.status_code, retry.get_body()) == (201, b"1")
+
+    for other in (upload(b"dog", "first"), upload(b"dog", "third"), upload(b"cat", "third", album="7")):
+        assert (await harness.call(route, other)).status_code == 422
+
+
+async def test_a_fingerprint_that_does_not_read_the_body_still_tells_uploads_apart():
+    harness, route = uploads(fingerprint=lambda req: req.headers["content-type"].replace("boundary=", "--"))
+    responses = [await harness.call(route, upload(b"cat", boundary)) for boundary in ("first", "second")]
+    assert [response.status_code for response in responses] == [201, 422]
+
+
+async def test_a_retried_upload_whose_key_is_stopped_is_not_told_to_use_a_new_key():
+    harness, route = uploads(status=502, in_doubt="stop_on_error")
+    responses = [await harness.call(route, upload(b"cat", boundary)) for boundary in ("first", "second")]
+    assert [response.status_code for response in responses] == [502, 500]
+
+
+UPLOAD_IN_0_13 = "raw.v2:f9cf0b683a42486e4ae5a52524863c132f9f4f015ee58a6856bd7778e11c2650"
+"""The only fingerprint that version 0.13.0 stores and compares for `upload(b"photo", "AAA")`."""
+
+
+@pytest.mark.parametrize("releases", [("0.13.0", "this"), ("this", "0.13.0")], ids=["upgrade", "rollback"])
+async def test_an_exact_retry_of_an_upload_gets_the_first_response_under_another_release(releases):
+    harness, route = uploads()
+    released = (Fingerprint.from_text(UPLOAD_IN_0_13), None)
+
+    for release in releases:
+        as_released = patch("shared.app.once.messages.fingerprints_of", return_value=released)
+        with as_released if release == "0.13.0" else nullcontext():
+            response = await harness.call(route, upload(b"photo", "AAA"))
+        assert (response.status_code, response.get_body()) == (201, b"1")
 
 
 async def test_a_blob_that_identity_and_fingerprint_read_reaches_the_function_whole():

@@ -32,6 +32,7 @@ from shared.operations.environment.storage_queues import queue_client
 from shared.operations.environment.target import Target
 from shared.parking.rows import MAX_BODY_BYTES
 from shared.parking.storage_account import API_VERSION, CONTAINER, TABLE
+from tests.support.http_requests import upload
 from tests.support.terminal import WHY, Terminal, with_reason
 
 TOPOLOGY = {
@@ -115,8 +116,18 @@ def declare(runs):
     def dispatch(message: func.ServiceBusMessage):
         work_on_order("dispatch", message)
 
+    def save_photo(req):
+        return func.HttpResponse(uuid4().hex, status_code=201)
+
+    by_content = {"identity": lambda _: "k", "fingerprint": func.HttpRequest.get_body}
+    keys = app.container("keys", partition_key="/owner")
+    photos = {
+        "photo-in-table": app.once("photo-in-table", **by_content)(save_photo),
+        "photo-in-cosmos": app.once("photo-in-cosmos", container=keys, **by_content)(save_photo),
+    }
+
     subscribers = {"charge": charge, "charge-item": charge_item, "dispatch": dispatch}
-    return app, {"mail": mail, "refund": refund, "item": ship, "pay": pay, **subscribers}
+    return app, {"mail": mail, "refund": refund, "item": ship, "pay": pay, **subscribers, **photos}
 
 
 @pytest.fixture
@@ -256,6 +267,17 @@ async def test_work_that_was_not_done_is_resubmitted_and_runs(shop, name):
     assert (await shop.cli("status")).code == 0
     history = {each["what"] for each in (await shop.cli.json("explain", "a"))["events"]}
     assert history >= {"parked", "resolve", "Resubmitted", "processed"}
+
+
+@pytest.mark.parametrize("name", ["photo-in-table", "photo-in-cosmos"])
+async def test_a_stored_key_recognises_a_retried_upload(shop, name):
+    save = shop.functions[name]
+    first, retry, other = [
+        await asyncio.to_thread(save, request)
+        for request in (upload(b"cat", "first"), upload(b"cat", "second"), upload(b"dog", "third"))
+    ]
+    assert (retry.status_code, retry.get_body()) == (201, first.get_body())
+    assert other.status_code == 422
 
 
 async def test_work_that_was_done_gives_its_result_to_every_copy(shop):
