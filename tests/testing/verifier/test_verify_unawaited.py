@@ -1,12 +1,13 @@
 """Tests that `verify` notices work that a handler does not wait for."""
 
 import asyncio
+import re
 
 import pytest
 from idempotent_consumers import Effect, Refused
-from idempotent_consumers.testing import LikelyMistakeWarning, verify
+from idempotent_consumers.testing import Harness, LikelyMistakeWarning, verify
 
-from ..apps import add, bank, body, failure, real_call
+from ..apps import TWO, add, bank, body, failure, real_call
 
 ONE = [("in", body())]
 
@@ -44,6 +45,38 @@ async def test_a_task_that_does_not_use_work_is_mentioned_and_fails_a_strict_app
     with pytest.warns(LikelyMistakeWarning, match="A task outlives its handler"):
         await verify(starting(start), ONE, schedules=0)
     assert "A task outlives its handler" in await failure(starting(start, strict=True), ONE)
+
+
+async def test_the_first_remedy_for_a_task_that_sends_a_text_sends_each_text_once():
+    texts = []
+
+    def texting(remedy):
+        app, required_options = bank(strict=True)
+
+        @app.on_queue("in", **required_options, effects=[Effect(name="text")])
+        async def handler(message: dict, work):
+            async def send_text(idempotency_key=None):
+                await asyncio.sleep(1)
+                texts.append(message["cents"])
+
+            await add(work, 1)
+            if remedy == "work.effect":
+                await work.effect("text", send_text)
+            elif remedy == "await":
+                await send_text()
+            else:
+                asyncio.create_task(send_text())  # noqa: RUF006
+
+        return app
+
+    advice = (await failure(texting(None))).split("\n\n")[-1].lower()
+    corrected = texting(re.search(r"work\.effect|await", advice)[0])
+    await verify(corrected, TWO, schedules=0)
+
+    texts.clear()
+    harness = Harness(corrected, real_effects=True)
+    await asyncio.gather(*(harness.send(*message) for message in TWO))
+    assert sorted(texts) == [5, 7]
 
 
 async def keep_alive():
