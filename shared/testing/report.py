@@ -21,6 +21,7 @@ _MAX_DETAILS = 12
 """These limits on the number of reproduction steps and detail lines keep a failure report to about one screen."""
 _WIDTH = 100
 _NOT_EXECUTED = object()
+_LIBRARY = str(Path(__file__).parents[1]) + os.sep
 
 
 class Violation(Exception):
@@ -51,9 +52,9 @@ class LikelyMistakeWarning(UserWarning):
 
 
 def mention(text: str) -> None:
-    """Warn at the test's own line. pytest lists the warning in its summary."""
+    """Warn at the line of the test or handler that called the library. pytest lists the warning in its summary."""
     try:
-        warnings.warn(text, LikelyMistakeWarning, skip_file_prefixes=(str(Path(__file__).parent) + os.sep,))
+        warnings.warn(text, LikelyMistakeWarning, skip_file_prefixes=(_LIBRARY,))
     except LikelyMistakeWarning as warning:
         warnings.showwarning(warning, LikelyMistakeWarning, __file__, 0, line="")
 

@@ -26,6 +26,7 @@ class MemoryRunner:
         clock: VirtualClock,
         on_rejected: Callable[[RejectedMessage], None],
         hook: Hook,
+        show_warning: Callable[[str], None],
     ) -> None:
         self._test_loop, self._on_rejected = clock.loop, on_rejected
         self._loop = Loop()  # type: ignore[abstract]  # it has no I/O methods
@@ -45,6 +46,7 @@ class MemoryRunner:
         self.runtime = Runtime(
             Declarations(database="test", once=declarations.once, containers=containers), {}, adapters
         )
+        self.runtime.mistakes.show = show_warning
 
     async def park(self, event: ParkedEvent) -> bool:
         delivery = event.delivery
