@@ -1,17 +1,22 @@
 """Tests that the test tools report a handler's mistakes in making external calls, with real or fake services."""
 
 import asyncio
+import socket
 import warnings
 from contextlib import suppress
 from functools import partial, wraps
+from unittest.mock import AsyncMock
 
+import aiohttp
+import httpx
 import pytest
 from idempotent_consumers import Effect, Processed, Refused
 from idempotent_consumers.testing import Harness, LikelyMistakeWarning, verify
 
 from shared.idempotency.diagnostics.code_locations import place_of
+from shared.testing.fakes.loop import RealIOError
 
-from .apps import body, queue_app
+from .apps import bank, body, queue_app
 
 EFFECTS = [Effect(name="pay"), Effect(name="notify")]
 
@@ -201,3 +206,46 @@ async def test_a_correct_plain_function_is_not_mentioned(harness_of, handler):
     with warnings.catch_warnings(record=True, action="always", category=LikelyMistakeWarning) as warned:
         assert isinstance(await harness_of(handler).send("in", body()), Processed)
     assert warned == []
+
+
+async def post_with_httpx(url):
+    async with httpx.AsyncClient(trust_env=False, verify=False) as client:  # noqa: S501 - it would load certificates
+        await client.post(url)
+
+
+async def post_with_aiohttp(url):
+    async with aiohttp.ClientSession() as session:
+        await session.post(url)
+
+
+@pytest.fixture(params=["127.0.0.1", "localhost"])
+def own_url(request):
+    with socket.create_server(("127.0.0.1", 0)) as server:
+        yield f"http://{request.param}:{server.getsockname()[1]}/payments"
+
+
+@pytest.mark.parametrize("post", [post_with_httpx, post_with_aiohttp])
+async def test_a_real_effect_that_connects_is_told_to_mock_its_client(post, own_url):
+    app, required_options = bank()
+    client = app.dependency(lambda: post)
+
+    @app.on_queue("in", **required_options, effects=EFFECTS)
+    async def handler(message: dict, work):
+        await work.effect("pay", lambda key: client.value(own_url))
+
+    with pytest.raises(RealIOError, match=r"Effect 'pay' .* mock its client, as with dependencies=") as raised:
+        await Harness(app, real_effects=True).send("in", body())
+    assert "work.effect" not in str(raised.value)
+
+    mocked = Harness(app, real_effects=True, dependencies={client: AsyncMock(return_value="paid")})
+    assert isinstance(await mocked.send("in", body()), Processed)
+
+
+@pytest.mark.parametrize("post", [post_with_httpx, post_with_aiohttp])
+async def test_a_handler_that_connects_after_its_effect_is_told_to_use_an_effect(post, own_url):
+    async def handler(message: dict, work):
+        await work.effect("pay", partial(transfer, "a"))
+        await post(own_url)
+
+    with pytest.raises(RealIOError, match=r"The handler .* through work\.effect"):
+        await Harness(queue_app(handler, effects=EFFECTS), real_effects=True).send("in", body())
