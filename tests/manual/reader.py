@@ -12,6 +12,7 @@ import pytest
 from shared.operations.dev.loading import is_loading
 from tests.distribution.terminal import TIMEOUT_SECONDS, Terminal
 from tests.docs.pages import TUTORIAL, borrowed_files, path_of
+from tests.support.logged_warnings import LATE_CHANGE, NEXT_RUN_REPEATS, WORK_IN_CALL
 
 from .transcript import APP_FILE, Command, DevOutput, Edit, Save, contains_lines, matches, steps_of, with_outputs
 
@@ -27,6 +28,7 @@ _NEEDS_DEV = re.compile(r"^python |\bcurl\b|idempotent-consumers (?!init|topolog
 _ONLY_READS = re.compile(r"idempotent-consumers (status|explain|doctor|[\w-]+ (list|get|show))\b")
 _TRAPS = re.compile(
     "A decorator above|which the host replaces|every= does not describe|deletes the stored fields|has an array index"
+    f"|{WORK_IN_CALL}|{LATE_CHANGE}|{NEXT_RUN_REPEATS}"
 )
 """Warnings that no example may cause. That of a blocked event loop is left out, because a busy machine can cause it."""
 _READY = r"Ready\. .*\n|The app is not running.*\n"
@@ -135,6 +137,7 @@ class Reader(ExitStack):
             text=True,
             timeout=TIMEOUT_SECONDS,
         )
+        assert "LikelyMistakeWarning" not in ran.stdout, f"{line}\n{ran.stdout}"  # A page's `...` would hide it.
         assert ran.returncode == 0 or shown.strip() != "...", f"{line}\n{ran.stdout}"
         return self._as_shown(ran.stdout or (f"Exit code {ran.returncode}" if ran.returncode else ""))
 
