@@ -5,6 +5,8 @@
 The README's two apps are compared with hand-written functions that make the same writes, and `status --help` with
 `--version`. Each sample is a new process with compiled files. Both variants of an app first import what Microsoft's
 worker imports. The table gives the ratio with and without that shared time.
+
+A second table counts the new app's round trips to Cosmos DB up to its first commit.
 """
 
 import argparse
@@ -21,7 +23,7 @@ from pathlib import Path
 
 from azure.data.tables import TableServiceClient
 
-from local.stack import Stack
+from local.stack import Cosmos, Stack
 
 from . import readme_apps
 from .measuring import MILLISECONDS, Samples
@@ -87,6 +89,18 @@ def compare(pair: tuple[Start, Start], settings: Mapping[str, str], rounds: int)
     return medians + ratios
 
 
+async def print_round_trips(cosmos: Cosmos, settings: Mapping[str, str]) -> None:
+    print("\n| round trips in a row | this library | by hand |")
+    print("|---|---|---|")
+    for level in ("Strong", "Session"):
+        await cosmos.channel.call("POST", "/_local/consistency", {"level": level})
+        counts = [
+            int(await asyncio.to_thread(python, settings, "-m", "bench.start_apps.round_trips", app))
+            for app in ("new_app", "bench.start_apps.new_by_hand")
+        ]
+        print(f"| {level} consistency | {' | '.join(map(str, counts))} |", flush=True)
+
+
 async def run(folder: Path, rounds: int) -> None:
     topology = folder / "topology.json"
     topology.write_text(json.dumps(TOPOLOGY))
@@ -105,6 +119,8 @@ async def run(folder: Path, rounds: int) -> None:
         for name, pair in PAIRS.items():
             cells = await asyncio.to_thread(compare, pair, settings, rounds)
             print(f"| {name} | {' | '.join(cells)} |", flush=True)
+
+        await print_round_trips(stack.cosmos, settings)
 
 
 def main() -> None:

@@ -1,1 +1,1 @@
-"""The hand-written apps that `bench.start` measures, and the process that loads an app."""
+"""The hand-written apps that `bench.start` measures, and the processes that load an app."""
