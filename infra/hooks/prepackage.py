@@ -45,14 +45,21 @@ def remove_development_folders() -> None:
 def compile_app() -> bool:
     """Compile the app's own modules. Python checks each .pyc file against its source, so later edits take effect."""
     ignore_file = Path(".funcignore")
-    ignored = {line.strip("/*") for line in ignore_file.read_text("utf-8-sig").split()} if ignore_file.exists() else ()
-    packages = [path.parent for path in Path().glob("*/__init__.py")]
-    files = [*Path().glob("*.py"), *(file for package in packages for file in package.rglob("*.py"))]
-    return all(
-        compileall.compile_file(file, quiet=1, force=True, invalidation_mode=PycInvalidationMode.CHECKED_HASH)
-        for file in files
-        if file.parts[0] not in ignored
-    )
+    lines = ignore_file.read_text("utf-8-sig").splitlines() if ignore_file.exists() else []
+    ignored = {line.strip().strip("/*") for line in lines}
+    deployed = [path for path in Path().iterdir() if path.name not in ignored and not path.name.startswith(".")]
+
+    def compile_path(path: Path, quiet: int) -> bool:
+        compiler = compileall.compile_dir if path.is_dir() else compileall.compile_file
+        return bool(compiler(path, quiet=quiet, force=True, invalidation_mode=PycInvalidationMode.CHECKED_HASH))
+
+    for path in deployed:
+        if path.is_dir() and not (path / "__init__.py").exists():
+            # The app can import from such a folder too. But it may hold templates, so ignore errors.
+            compile_path(path, quiet=2)
+        elif not compile_path(path, quiet=1):
+            return False
+    return True
 
 
 def main() -> None:
