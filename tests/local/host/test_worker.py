@@ -116,6 +116,22 @@ async def test_a_thread_of_an_async_function_logs_without_an_invocation(make_app
     assert {log.message: bool(log.invocation_id) for log in logs} == {"task": True, "thread": False, "def": True}
 
 
+LOOPS = """
+import asyncio
+async def loop_package():
+    return type(asyncio.get_running_loop()).__module__
+@app.route("loops")
+async def loops(req: func.HttpRequest) -> str:
+    in_thread = await asyncio.to_thread(asyncio.run, loop_package())
+    return f"{await loop_package()} {in_thread}"
+"""
+
+
+async def test_the_main_loop_and_that_of_another_thread_are_uvloops(make_app) -> None:
+    async with FunctionsHost.running(make_app(LOOPS)) as host:
+        assert await fetch(f"{host.url}/api/loops") == "uvloop uvloop"
+
+
 CPU_COUNTER = """
 from unittest.mock import patch
 import psutil
