@@ -30,17 +30,17 @@ type Costs = Mapping[str, Mapping[Phase, Cost]]
 def of(variants: Sequence[Variant], results: Results) -> Costs:
     """Compute each implementation's cost per message.
 
-    The implementations that only send a bare SDK request are the baselines for CPU time, and are not in the result.
+    The first variant is the baseline for the CPU time of all others, and is not in the result.
     """
-    baselines = {variant.name: variant.baseline or variants[0].name for variant in variants}
+    baseline, *compared = (variant.name for variant in variants)
 
     def cost(name: str, phase: Phase) -> Cost:
         samples = results[phase]
         each, count = samples[name], len(samples[name].seconds)
-        ratio = each.cpu_ratio(samples[baselines[name]])
+        ratio = each.cpu_ratio(samples[baseline])
         return Cost(round(each.requests / count, 2), round(each.charge / count, 1), round(ratio, 2))
 
-    return {name: {phase: cost(name, phase) for phase in Phase} for name in baselines if name != baselines[name]}
+    return {name: {phase: cost(name, phase) for phase in Phase} for name in compared}
 
 
 def write(costs: Costs) -> None:

@@ -96,8 +96,6 @@ class Variant:
     """Returns a context manager that sets process-wide state, such as a log level, during the measurement."""
     threads: bool = False
     """Whether `handle` is blocking and needs a thread."""
-    baseline: str | None = None
-    """The name of the implementation to compare this one's CPU time with. None means the first one in the list."""
 
 
 @dataclass(slots=True)

@@ -3,8 +3,7 @@
     python -m bench.peers [--messages 100] [--rounds 15] [--keep]
 
 Every implementation parses an order, writes one document and records the message. CPU time is relative to one bare SDK
-batch request. Powertools for AWS Lambda is synchronous, so it is compared with a request from the synchronous client.
-The account has Strong consistency, as in the templates.
+batch request from the asynchronous client. The account has Strong consistency, as in the templates.
 
 `adapters/` has the hand-written implementations and the Cosmos DB backends for Powertools and idemkit. `make bench`
 installs those libraries from `requirements-peers.txt`.
@@ -16,7 +15,6 @@ import os
 import tempfile
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager
-from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
@@ -29,7 +27,6 @@ from azure.functions.servicebus import ServiceBusMessage
 from local.stack import Stack
 from shared.app import IdempotentApp
 from shared.idempotency import Delivery
-from shared.retail.orders import order_id_of
 from shared.stores.cosmos import CosmosStore
 from shared.stores.cosmos_account import Account, open_client, open_container
 
@@ -39,28 +36,7 @@ from .adapters.idemkit_on_cosmos import Idemkit, check
 from .adapters.order import document_of
 from .adapters.powertools_on_cosmos import Powertools
 from .measuring import Variant, as_delivery, forget_keys, measure, print_tables
-from .messages import DAY, Baseline, Library, example_marker, placed_orders, with_telemetry
-
-BLOCKING_BASELINE = "baseline: the SDK's blocking client"
-
-
-@dataclass(slots=True)
-class BlockingBaseline:
-    """Processes an order with the synchronous SDK alone: one batch for a new message, one read for a duplicate."""
-
-    container: BlockingContainer
-    marker: dict[str, Any]
-    done: set[str] = field(default_factory=set)
-
-    def handle(self, delivery: Delivery) -> None:
-        order_id = order_id_of(delivery)
-        marker_id = f"marker-{order_id}"
-        if order_id in self.done:
-            self.container.read_item(marker_id, order_id)
-            return
-        marker = self.marker | {"id": marker_id, "orderId": order_id, "ttl": DAY.seconds}
-        self.container.execute_item_batch([("create", (marker,)), ("create", (document_of(delivery),))], order_id)
-        self.done.add(order_id)
+from .messages import Baseline, Library, example_marker, placed_orders, with_telemetry
 
 
 @contextmanager
@@ -110,19 +86,7 @@ def variants(container: ContainerProxy, blocking_container: BlockingContainer, m
         Variant(name="by hand: create, then write", handle=by_hand.create_then_write),
         Variant(name="by hand: read, then write", handle=by_hand.read_then_write),
         Variant(name="idemkit", handle=idemkit.consume, reset=idemkit.reset),
-        Variant(
-            name=BLOCKING_BASELINE,
-            handle=BlockingBaseline(blocking_container, marker).handle,
-            threads=True,
-            baseline=BLOCKING_BASELINE,
-        ),
-        Variant(
-            name="Powertools for AWS Lambda",
-            handle=powertools.consume,
-            reset=powertools.reset,
-            threads=True,
-            baseline=BLOCKING_BASELINE,
-        ),
+        Variant(name="Powertools for AWS Lambda", handle=powertools.consume, reset=powertools.reset, threads=True),
     ]
 
 
