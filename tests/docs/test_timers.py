@@ -6,7 +6,7 @@ from datetime import UTC, datetime, timedelta
 import pytest
 
 from shared.app import Every
-from shared.idempotency import Occurrence
+from shared.idempotency import Occurrence, Processed, Reason, Rejected
 from shared.testing import Harness
 
 from .pages import app_of, imported, load
@@ -128,3 +128,18 @@ async def test_the_upgrade_note_for_the_earlier_tenants_recipe(container, days_b
         await harness.advance(DAY)
 
     assert await days_paid(harness) == {"acme": days, "globex": days}
+
+
+async def test_the_check_is_rejected_while_the_fees_are_over_three_hours_late():
+    harness = await with_tenants("acme")
+
+    async def check(day, hour):
+        return await harness.run_timer("check-fees", datetime(2026, 3, day, hour, 50, tzinfo=UTC))
+
+    await harness.run_timer("fees")
+    await harness.advance(DAY)  # Every run of this day has killed its worker, and has committed nothing.
+    assert await check(4, 2) == [Processed(None)]
+    assert await check(4, 3) == [Rejected(Reason.REFUSED, "The fees of 2026-03-04 are not finished.")]
+
+    await harness.run_timer("fees")
+    assert await check(4, 12) == [Processed(None)]
