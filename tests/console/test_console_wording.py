@@ -4,6 +4,7 @@ import html
 import re
 
 import pytest
+from azure.servicebus import ServiceBusMessage
 
 from tests.support.console import console  # noqa: F401
 from tests.support.hotel import booking
@@ -66,3 +67,18 @@ async def test_a_messages_page_says_where_its_logs_are_and_marks_an_unknown_time
     name = await reject(hotel, booking("7", fault="Declined"))
     assert "search for message id m" in await console.get(f"/dead-letters/one?name={name}")
     assert (await console.get("/history?id=m")).count(">not recorded<") == 2
+
+
+async def test_the_blocked_messages_of_all_sessions_are_one_cause(hotel, console):  # noqa: F811
+    bus = hotel.services.service_bus()
+    rejections = [("Blocked", f"Message {id} of this session was rejected as Refused.") for id in ("a1", "b1")]
+    async with bus.get_queue_sender("bookings") as sender, bus.get_queue_receiver("bookings") as receiver:
+        for reason, description in [*rejections, ("Refused", "No.")]:
+            await sender.send_messages(ServiceBusMessage(booking("1")))
+            await receiver.dead_letter_message(*await receiver.receive_messages(1, 30), reason, description)
+
+    page = await console.get("/dead-letters")
+
+    [link] = re.findall(r'href="([^"]+)">2 . Blocked</a></td><td[^>]*>An earlier message of the session', page)
+    filtered = await console.get(html.unescape(link))
+    assert [name in filtered for name in ("bookings:1", "bookings:2", "bookings:3")] == [True, True, False]

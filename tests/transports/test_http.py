@@ -2,33 +2,46 @@
 
 import asyncio
 import json
+import threading
+from datetime import timedelta
 
 import azure.functions as func
 import pytest
 
+from shared.app import Adapters, IdempotentApp, Runtime
 from shared.idempotency import (
     AlreadyExists,
     Blocked,
     Busy,
+    Create,
     DeliveryEnded,
+    Effect,
     Failed,
+    Holding,
     IdentityMismatch,
     Processed,
     Reason,
     Refused,
     Rejected,
     Stale,
+    TooLarge,
     TransientFailure,
     Unaccounted,
     Uncertain,
     UnitOfWork,
+    close_claim,
+    open_claims,
 )
-from shared.transports import http_answers
+from shared.stores.memory import MemoryStore
+from shared.telemetry.ends import failed_at
+from shared.transports import http, http_answers, http_resource
 from shared.transports.http import caller_of, key_in, response_to
 from shared.transports.http_answers import created
+from tests.support.effect_bench import virtual_time
 from tests.support.handlers import OrderForm
 from tests.support.http_requests import KEY, form, problem_in, request
 from tests.support.http_shop import Shop
+from tests.support.virtual_host import VirtualHost
 
 
 async def test_a_retry_gets_the_first_response() -> None:
@@ -208,3 +221,155 @@ async def test_a_request_is_reported_to_the_hook_with_the_consumer_name() -> Non
     shop = Shop()
     await shop.post(request())
     assert [event.consumer for event in shop.events if isinstance(event, DeliveryEnded)] == ["accept_order"]
+
+
+def app_with(handler, **options):
+    app = IdempotentApp(database="shop")
+    orders = app.container("orders", partition_key="/order")
+    app.on_http("orders", name="orders", container=orders, partition=lambda _: "o1", **options)(handler)
+    return app
+
+
+async def post(host, body=b"{}"):
+    return await http.consume(host.runtime.consumers["orders"], request(body))
+
+
+def detail_in(response):
+    return json.loads(response.get_body())["detail"]
+
+
+async def create_taken(message: dict, work):
+    work.create({"id": "taken"})
+
+
+async def write_too_much(message: dict, work):
+    for n in range(200):
+        work.upsert({"id": f"line-{n}"})
+
+
+async def find_too_much(message: dict, work):
+    await work.find({}, limit=1)
+
+
+async def refuse_as_too_large(message: dict, work):
+    raise TooLarge("Order at most ten items.")
+
+
+TOO_MUCH = "The request affects more data than one request may."
+
+
+@pytest.mark.parametrize(
+    ("handler", "options", "body", "status", "detail"),
+    [
+        (create_taken, {}, b"", 400, "Invalid JSON at line 1, column 1: the content is empty."),
+        (create_taken, {}, b"\0\0\0\0\x07{}", 400, "Invalid JSON at line 1, column 1: the content is binary."),
+        (create_taken, {"identity": lambda _: None}, b"{}", 400, "The request lacks the value that identifies it."),
+        (create_taken, {"max_body_bytes": 8}, b'{"n": 12}', 413, "The body has 9 bytes; the limit is 8."),
+        (write_too_much, {"max_body_bytes": 8}, b'{"n": 1}', 413, TOO_MUCH),
+        (find_too_much, {}, b"{}", 413, TOO_MUCH),
+        (
+            create_taken,
+            {},
+            b"{}",
+            409,
+            "A resource with the same id, or with the same value in a unique field, already exists.",
+        ),
+        (
+            create_taken,
+            {"entity_id": lambda _: "taken"},
+            b"{}",
+            422,
+            "The request's id belongs to a resource that this request did not create.",
+        ),
+        (refuse_as_too_large, {}, b"{}", 413, "Order at most ten items."),
+    ],
+    ids=["empty", "binary", "no identity", "body", "commit", "find", "exists", "foreign entity", "the app's own text"],
+)
+@virtual_time
+async def test_a_client_is_told_only_what_is_wrong_with_its_request(handler, options, body, status, detail):
+    host = VirtualHost(app_with(handler, **options))
+    await host.store.commit("o1", [Create(id, {"id": id}) for id in ("taken", "other")])
+
+    response = await post(host, body)
+
+    assert (response.status_code, detail_in(response)) == (status, detail)
+
+
+@virtual_time
+async def test_a_closed_request_is_refused_without_the_advice_for_operators():
+    async def charge_and_refuse(message: dict, work):
+        await work.effect("charge", lambda key: asyncio.sleep(0), request={})
+        raise Refused("Out of stock.")
+
+    host = VirtualHost(app_with(charge_and_refuse, effects=[Effect(name="charge")]))
+    await post(host)
+    consumer = host.runtime.consumers["orders"].consumer
+    [claim] = [each async for each in open_claims(consumer)]
+    await close_claim(consumer, claim.partition, claim.document.id)
+
+    response = await post(host)
+
+    assert problem_in(response) == (422, "refused")
+    assert detail_in(response) == "This request has been settled by hand, and cannot be repeated."
+    assert problem_in(await post(host, b'{"other": 1}')) == (422, "key-reused")
+
+
+async def wait_for_prices(message: dict, work):
+    raise TransientFailure("The price list is down.")
+
+
+@pytest.mark.parametrize("options", [{}, {"holding": Holding(longest=timedelta(minutes=3))}], ids=["default", "short"])
+@virtual_time
+async def test_a_long_failure_gets_503_from_a_long_lived_and_from_a_new_worker(options):
+    host = VirtualHost(app_with(wait_for_prices, **options))
+    statuses = []
+    for _ in range(4):
+        statuses.append((await post(host)).status_code)
+        await asyncio.sleep(30 * 60)
+
+    host.restart()
+    assert [*statuses, (await post(host)).status_code] == [503] * 5
+
+
+@virtual_time
+async def test_a_long_failure_of_a_put_that_runs_a_queues_handler_gets_503():
+    app = IdempotentApp(database="shop")
+    orders = app.container("orders", partition_key="/order")
+    app.on_queue("orders", container=orders, partition="order")(wait_for_prices)
+    app.resource("orders/{id}", name="order", container=orders, model=OrderForm, writable=True, created_by="orders")
+    resource = VirtualHost(app).runtime.resources["order"]
+
+    statuses = []
+    for _ in range(4):
+        statuses.append((await http_resource.put(resource, request(method="PUT", id="o1"))).status_code)
+        await asyncio.sleep(30 * 60)
+
+    assert statuses == [503] * 4
+
+
+@pytest.mark.parametrize("name", ["wait_in_task", "wait_in_thread"])
+async def test_a_request_that_is_cancelled_names_the_line_at_which_its_handler_waits(name):
+    loop = asyncio.get_running_loop()
+    has_begun = asyncio.Event()
+    may_end = threading.Event()
+
+    async def wait_in_task(message: dict, work):
+        has_begun.set()
+        await asyncio.Future()
+
+    def wait_in_thread(message: dict, work):
+        loop.call_soon_threadsafe(has_begun.set)
+        may_end.wait()
+
+    events = []
+    app = app_with(wait_in_task if name == "wait_in_task" else wait_in_thread)
+    runtime = Runtime(app, {}, Adapters(store=lambda _: MemoryStore("order"), hook=events.append))
+    answering = asyncio.create_task(http.consume(runtime.consumers["orders"], request(b"{}")))
+    await has_begun.wait()
+
+    answering.cancel()
+    await asyncio.wait({answering})
+    may_end.set()
+
+    [ended] = [event for event in events if isinstance(event, DeliveryEnded)]
+    assert f".{name}, line " in failed_at(ended.error)

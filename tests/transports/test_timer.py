@@ -1,8 +1,9 @@
 """Tests how a timer finds a run's scheduled time, handles manual and start-up runs, and catches up on missed runs."""
 
+import asyncio
 import json
 from collections.abc import AsyncGenerator
-from dataclasses import fields
+from dataclasses import fields, replace
 from datetime import UTC, datetime, timedelta
 from typing import Any
 from uuid import uuid4
@@ -12,23 +13,34 @@ import pytest
 from azure.functions.meta import Datum
 from azure.functions.timer import TimerRequestConverter
 
+from shared.app import IdempotentApp, Runtime, declarations_of
 from shared.idempotency import (
     Contended,
     Delivery,
+    Effect,
+    Holding,
     IdempotentConsumer,
     InboxMarker,
     NoStableKey,
+    NotPerformed,
     Occurrence,
     Refused,
+    Replace,
     RetentionWindow,
     TransientFailure,
     UnitOfWork,
+    close_claim,
+    lift_refusal,
+    open_claims,
 )
+from shared.idempotency.retries.repeating import RepeatedBy
 from shared.stores.memory import MemoryStore
 from shared.transports import timer
 from shared.transports.timer import CatchUpConsumer, Every, NoOccurrence, OccurrenceRejected, TimerConsumer
 from tests.support.clock import ManualClock
+from tests.support.effect_bench import START, virtual_time
 from tests.support.faulty_store import FaultyStore
+from tests.support.virtual_host import VirtualHost
 
 NOON = datetime(2026, 1, 31, 12, tzinfo=UTC)
 HOUR = timedelta(hours=1)
@@ -191,3 +203,127 @@ async def test_an_occurrence_claimed_by_another_worker_raises(runs: Runs) -> Non
     runs.failures = [Contended("claimed")] * 1000
     with pytest.raises(TransientFailure, match="claimed"):
         await timer.consume(TimerConsumer("hourly", runs.consumer()), run(NOON))
+
+
+class Billing:
+    """A timer with `due=` that charges three tenants. The second one's step fails in its call, or after it."""
+
+    def __init__(self, *, before_call=None, in_call=None, after_call=None):
+        self.charged = []
+        self.app = IdempotentApp(database="shop")
+        fees = self.app.container("fees", partition_key="/order")
+
+        async def due(now):
+            for tenant in ("acme", "globex", "initech"):
+                yield Occurrence("fees", START, step=tenant)
+
+        options = {"effects": [Effect(name="charge")], "holding": Holding(longest=timedelta(minutes=3))}
+
+        @self.app.on_timer("0 0 * * * *", name="fees", container=fees, partition="step", due=due, **options)
+        async def bill(occurrence: Occurrence, work):
+            def fail_with(error):
+                if error and occurrence.step == "globex":
+                    raise error
+
+            async def charge(key):
+                fail_with(in_call)
+                self.charged.append(occurrence.step)
+
+            fail_with(before_call)
+            await work.effect("charge", charge, request=occurrence.step)
+            fail_with(after_call)
+
+        self.host = VirtualHost(self.app)
+        self.consumer = self.host.runtime.consumers["fees"].consumer
+
+    async def claim(self):
+        [claim] = [each async for each in open_claims(self.consumer)]
+        return claim
+
+
+@virtual_time
+async def test_a_timer_continues_after_a_step_that_an_operator_has_closed():
+    billing = Billing(after_call=Refused("The account is closed."))
+    assert not await billing.host.catch_up()
+
+    await close_claim(billing.consumer, "globex", (await billing.claim()).document.id)
+    billing.host.rejections.clear()
+
+    assert [await billing.host.catch_up(), await billing.host.catch_up()] == [True, True]
+    assert billing.charged == ["acme", "globex", "initech"]
+    assert billing.host.rejections == []
+
+
+@pytest.mark.parametrize("is_closed", [True, False], ids=["closed", "only the text"])
+@virtual_time
+async def test_a_step_that_version_0_13_0_closed_is_recognised_by_its_fields(is_closed):
+    billing = Billing(after_call=Refused("The account is closed."))
+    await billing.host.catch_up()
+    document = (await billing.claim()).document
+    description = "An operator handled the external calls of this message and closed it. Discard this copy."
+    claim = {
+        "until": "2026-01-31T12:00:30+00:00",
+        "released": True,
+        "refusal": {"reason": "Refused", "description": description},
+        **({"closed": True} if is_closed else {}),
+    }
+    body = {"id": document.id, "marker": document.body["marker"] | {"claim": claim}}
+    await billing.host.store.commit("globex", [Replace(document.id, body, document.etag)])
+
+    assert await billing.host.catch_up() == is_closed
+    assert billing.charged == ["acme", "globex"] + ["initech"] * is_closed
+
+
+@pytest.mark.parametrize(
+    "failure",
+    [
+        {"before_call": Refused("The account is closed.")},
+        {"after_call": Refused("The account is closed.")},
+        {"in_call": Refused("The card was declined.")},
+        {"in_call": TimeoutError()},
+        {"in_call": NotPerformed("The provider is down.")},
+        {"after_call": KeyError("price")},
+    ],
+    ids=["refused", "refused after a call", "declined", "in doubt", "outage", "bug"],
+)
+@virtual_time
+async def test_no_other_ending_lets_a_timer_skip_a_step(failure):
+    billing = Billing(**failure)
+
+    assert not await billing.host.catch_up()
+    assert "initech" not in billing.charged
+
+
+@virtual_time
+async def test_a_lifted_step_runs_again_and_is_not_skipped():
+    billing = Billing(after_call=Refused("The account is closed."))
+    await billing.host.catch_up()
+
+    await lift_refusal(billing.consumer, "globex", (await billing.claim()).document.id)
+
+    assert not await billing.host.catch_up()
+    assert billing.charged == ["acme", "globex"]
+
+
+@virtual_time
+async def test_a_step_that_fails_for_longer_than_holding_allows_is_not_rejected():
+    billing = Billing(before_call=TransientFailure("The price list is down."))
+    await billing.host.catch_up()
+    await asyncio.sleep(60)
+
+    with pytest.raises(TransientFailure, match="price list"):
+        await timer.catch_up(billing.host.runtime.consumers["fees"])
+    assert billing.host.rejections == []
+
+
+@virtual_time
+async def test_a_timer_of_a_hand_wired_app_also_continues_after_a_closed_step():
+    billing = Billing(after_call=Refused("The account is closed."))
+    await billing.host.catch_up()
+    await close_claim(billing.consumer, "globex", (await billing.claim()).document.id)
+
+    wired = billing.host.runtime.consumers["fees"]
+    plain = replace(wired, consumer=replace(billing.consumer, repeated_by=RepeatedBy.BROKER))
+    runtime = Runtime(replace(declarations_of(billing.app), hand_wired=lambda *_: [plain]), {})
+
+    assert await timer.catch_up(runtime.consumers["fees"]) == 3

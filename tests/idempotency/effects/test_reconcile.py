@@ -2,20 +2,26 @@
 
 import asyncio
 import logging
+from contextlib import suppress
+from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 from itertools import cycle
 from typing import Any
 
 import pytest
 
+from shared.app import IdempotentApp
 from shared.idempotency import (
     ClaimLeft,
     Claims,
+    Delivery,
     Done,
     Effect,
     NotPerformed,
+    Occurrence,
     Processed,
     Reason,
+    Refused,
     Rejected,
     StoredClaim,
     TransientFailure,
@@ -26,10 +32,14 @@ from shared.idempotency import (
     resolve,
 )
 from shared.idempotency.effects import reconciliation
+from shared.operations.failed_messages.prediction import Advice, predict
 from shared.telemetry import logs
+from shared.transports import http, webhooks
 from tests.support.counter import Bench, delivery
-from tests.support.effect_bench import EffectBench, virtual_time
+from tests.support.effect_bench import START, EffectBench, virtual_time
+from tests.support.http_requests import request
 from tests.support.payments import LEASE, Provider, WorkerDied, paying
+from tests.support.virtual_host import VirtualHost
 
 
 async def dying(_: dict[str, Any], work: UnitOfWork) -> Any:
@@ -392,3 +402,133 @@ async def test_a_claim_that_needs_a_person_is_logged_even_without_a_call(monkeyp
 
     [event] = [event for event in bench.events if isinstance(event, ClaimLeft)]
     assert (event.needs_a_person, event.is_logged) == (True, True)
+
+
+class Checkout:
+    """An app with one trigger, whose handler makes a call. The call raises `failure`, and the handler then `bug`."""
+
+    def __init__(self, trigger, failure=None, *, bug=None, look_up=True):
+        self.failure = failure
+        self.bug = bug
+        self.charged = []
+
+        async def charge(key):
+            if self.failure:
+                raise self.failure
+            self.charged.append(key)
+
+        async def find(key):
+            return Done(None) if key in self.charged else None
+
+        message_type = Occurrence if trigger == "timer" else dict
+
+        async def pay(message: message_type, work):
+            with suppress(Refused):
+                await work.effect("charge", charge, request={})
+            if self.bug:
+                raise self.bug
+
+        app = IdempotentApp(database="shop")
+        effect = Effect(name="charge", look_up=find if look_up else None, keys_honoured_for=timedelta(days=not look_up))
+        options = {"name": "pay", "container": app.container("orders", partition_key="/order"), "effects": [effect]}
+        if trigger == "webhook":
+            options["identity"] = "n"
+        source = "0 0 12 1 * *" if trigger == "timer" else "orders"
+        getattr(app, f"on_{trigger}")(source, partition=lambda _: "o1", **options)(pay)
+
+        self.host = VirtualHost(app)
+        self.declared = self.host.runtime.consumers["pay"]
+        self.consumer = self.declared.consumer
+
+    async def request(self):
+        transport = http if isinstance(self.declared, http.HttpConsumer) else webhooks
+        return (await transport.consume(self.declared, request(b'{"n": "1"}'))).status_code
+
+    async def listed_after(self, seconds):
+        """Wait, and let two runs of the reconciliation pass. Return the claims that are then listed."""
+        await asyncio.sleep(seconds)
+        await self.host.runtime.reconcile()
+        await self.host.runtime.reconcile()
+        return [claim async for claim in open_claims(self.consumer)]
+
+
+DOWN = NotPerformed("The provider is down.")
+DAY = 86_400
+
+
+@pytest.mark.parametrize(
+    ("failure", "bug"),
+    [(DOWN, None), (TransientFailure("Status 503."), None), (Refused("Declined."), KeyError("price"))],
+    ids=["not performed", "not found by the look-up", "declined"],
+)
+@virtual_time
+async def test_an_abandoned_request_without_a_call_is_unlisted_after_45_minutes(failure, bug):
+    checkout = Checkout("http", failure, bug=bug)
+    assert await checkout.request() >= 500
+    [claim] = await checkout.listed_after(300)
+    idle = (checkout.consumer.clock.now() - claim.claim.until).total_seconds()
+
+    assert len(await checkout.listed_after(45 * 60 - idle - 1)) == 1
+    assert await checkout.listed_after(2) == []
+    assert (await checkout.host.store.read("o1", claim.document.id)).ttl > 0
+
+
+@virtual_time
+async def test_a_client_that_returns_after_its_request_was_unlisted_is_served_once():
+    checkout = Checkout("http", DOWN)
+    await checkout.request()
+    assert await checkout.listed_after(DAY) == []
+
+    checkout.failure = None
+
+    assert [await checkout.request(), await checkout.request()] == [200, 200]
+    assert len(checkout.charged) == 1
+
+
+@pytest.mark.parametrize(
+    "options",
+    [{"bug": KeyError("price")}, {"failure": TimeoutError(), "look_up": False}],
+    ids=["completed", "in doubt"],
+)
+@virtual_time
+async def test_an_abandoned_request_whose_call_may_have_happened_stays_listed(options):
+    checkout = Checkout("http", **options)
+    await checkout.request()
+
+    assert len(await checkout.listed_after(3_600)) == 1
+    assert len(await checkout.listed_after(400 * DAY)) == 1
+
+
+@virtual_time
+async def test_a_webhooks_claim_without_a_call_stays_listed():
+    checkout = Checkout("webhook", DOWN)
+    assert await checkout.request() == 503
+
+    assert len(await checkout.listed_after(DAY)) == 1
+
+
+@virtual_time
+async def test_a_timer_whose_worker_died_before_its_call_stays_listed_and_is_reported():
+    """Nothing retries the run, and a crash logs no failure, so the claim is the only sign that the work is missing."""
+    checkout = Checkout("timer", WorkerDied())
+    with pytest.raises(WorkerDied):
+        await checkout.consumer.consume(Occurrence("pay", START).delivery())
+
+    [claim] = await checkout.listed_after(3 * 3_600)
+    events = []
+    await reconcile(checkout.host.store, [replace(checkout.consumer, hook=events.append)])
+
+    assert claim.steps == []
+    assert [event.seconds > 3_600 for event in events if isinstance(event, ClaimLeft)] == [True]
+
+
+@virtual_time
+async def test_the_claim_of_an_old_dead_letter_still_proves_that_it_was_not_processed():
+    checkout = Checkout("queue", TransientFailure("Status 503."))
+    message = Delivery(source="orders", message_id="m1", body=b"{}", enqueued_at=START)
+    with pytest.raises(TransientFailure):
+        await checkout.consumer.consume(message, patience=0)
+
+    assert len(await checkout.listed_after(40 * DAY)) == 1
+    [prediction] = await predict(checkout.consumer, [[message]], beyond_retention=False)
+    assert prediction.advice is Advice.SEND

@@ -140,6 +140,16 @@ async def test_a_partition_shows_its_failures_and_its_blocked_session(hotel) -> 
     assert (await hotel.cli.json("explain", "7"))["documents"] == ["rooms 7: line line-1"]
 
 
+async def test_a_partitions_history_names_each_failed_message_and_says_what_it_leaves_out(hotel) -> None:
+    await hotel.dead_letter(ServiceBusMessage(booking("7", nights="many"), message_id="m7"))
+    await hotel.rooms.commit("8", [Create("line-1", {"id": "line-1"})])
+
+    histories = {id: await hotel.cli("explain", id) for id in ("7", "8", "m7")}
+
+    assert "(bookings:1, message m7)" in " ".join(histories["7"].out.split())
+    assert {id for id, ran in histories.items() if "can miss messages" in ran.out + ran.err} == {"7", "8"}
+
+
 async def test_an_http_key_shows_the_failures_and_actions_of_published_messages(hotel) -> None:
     await hotel.deliver(booking("7", confirm=True), "my-key", "desk", source="http/desk/principal:someone")
     found = await hotel.cli.json("explain", "my-key")

@@ -10,6 +10,7 @@ import pytest
 from azure.servicebus import ServiceBusMessage
 
 from shared.idempotency import Create, Effect, Refused, Replace
+from shared.idempotency.effects.declaration import other_request
 from shared.idempotency.outbox.stored_messages import Unsent
 from shared.operations.failed_messages.causes import cause_of
 from shared.operations.history.timeline import Event, in_causal_order
@@ -229,6 +230,35 @@ async def test_the_cause_of_an_unaccounted_call_keeps_the_handlers_text_and_drop
         "Effect charge completed, but the message then ended as Refused. Nothing was committed. "
         "Cause: The room is not available."
     )
+
+
+@pytest.mark.parametrize(
+    ("cause", "advice"),
+    [
+        (
+            "Effect charge has an unknown outcome.",
+            " Check with the provider, run `effects resolve`, then resubmit the message. If the provider deduplicates "
+            "by idempotency key, set keys_honoured_for= on the Effect, and such calls are retried without an operator.",
+        ),
+        (
+            "Nothing was committed.",
+            " Reverse the call and run `effects close`, or fix the cause, run `effects lift` and resubmit the message.",
+        ),
+        (
+            "Nothing was committed.",
+            " Reverse the call, run `effects close` and send a new message. Or restore the request, run `effects lift` "
+            "and resubmit. If the call also satisfies the new request, run `effects resolve --correct` and resubmit.",
+        ),
+        ("The id is invalid.", " Fix the handler or the message, then resubmit."),
+    ],
+    ids=["uncertain", "unaccounted", "another request", "unstorable"],
+)
+def test_the_advice_that_version_0_13_0_stored_is_dropped_from_a_cause(cause, advice):
+    assert cause_of(cause + advice) == cause
+
+
+def test_the_advice_for_another_request_is_dropped_from_a_cause():
+    assert cause_of(other_request("charge", "k", ["cents"]).description).endswith("Nothing was committed.")
 
 
 def test_events_that_are_linked_in_a_cycle_are_all_kept():
