@@ -67,6 +67,7 @@ COUNTER_CASES = {
 
 
 @pytest.mark.parametrize(("versions", "events", "warning"), COUNTER_CASES.values(), ids=COUNTER_CASES)
+@pytest.mark.filterwarnings("ignore:.*raised Superseded")
 async def test_a_dropped_message_is_reported_unless_it_is_a_copy_or_outdated(warnings, versions, events, warning):
     app, options = shop()
     for subject in ("Paid", "Confirmed"):

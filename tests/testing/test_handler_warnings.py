@@ -14,10 +14,11 @@ from secrets import token_hex
 from unittest.mock import patch
 
 import pytest
-from idempotent_consumers import Effect, Occurrence, OutboxMessage, Processed, Reason, Superseded, Versions
+from idempotent_consumers import Effect, Occurrence, OutboxMessage, Processed, Reason, State, Superseded, Versions
 from idempotent_consumers.testing import Harness, LikelyMistakeWarning, Tick, verify
 from pydantic import BaseModel, ConfigDict, Field, computed_field, field_serializer
 
+from shared.app.once import results
 from shared.idempotency.documents import staging
 from tests.docs.pages import ROOT
 from tests.support.logged_warnings import LATE_CHANGE, NEXT_RUN_REPEATS, WORK_IN_CALL, logged_warnings
@@ -575,13 +576,74 @@ def supersedes(work):
     raise Superseded("Too old.")
 
 
+def publishes_large_bytes(work):
+    work.publish(OutboxMessage(destination="out", body=b"", properties={"digest": bytes(24 * 1024)}))
+
+
 @pytest.mark.parametrize(
-    ("steps", "phrase"), [(copies_a_ttl, "does not inherit the ttl"), (supersedes, "billing raised Superseded")]
+    ("steps", "phrase"),
+    [
+        (copies_a_ttl, "does not inherit the ttl"),
+        (supersedes, "billing raised Superseded"),
+        (publishes_large_bytes, "base64 text"),
+    ],
 )
 async def test_the_other_warnings_about_a_handler_are_shown(steps, phrase):
     app = strict_app(steps, versions=Versions("version", entity="account", strict=True))
     with warned(phrase):
         await Harness(app).send("in", body(version=1))
+
+
+async def test_the_warning_about_an_async_factory_is_shown():
+    async def connect(): ...
+
+    app = strict_app(lambda work: client.value)
+    client = app.dependency(connect)
+    with warned("connect of app.dependency is async"):
+        await Harness(app).send("in", body())
+
+
+@pytest.mark.parametrize(("name", "phrase"), [("cents", "same version as another"), ("version", "own `version` field")])
+async def test_the_warnings_about_a_latest_state_are_shown(name, phrase):
+    app, required_options = bank(strict=True)
+
+    @app.on_event_hub("balances", latest_state=True, **required_options)
+    def keep(message: dict) -> State:
+        return State({"id": "balance", name: message["cents"]}, 1)
+
+    harness = Harness(app)
+    with warned(phrase):
+        for cents in (5, 7):
+            await harness.send("balances", body(cents))
+
+
+@pytest.mark.parametrize(
+    ("arguments", "result", "phrase"),
+    [(["order", "letter"], None, "looks like an id"), (["order"], object(), "a copy will not get its result")],
+)
+def test_a_once_function_that_is_called_directly_shows_its_warning_and_does_not_raise_it(arguments, result, phrase):
+    app, _ = bank(strict=True)
+
+    @app.once("mail", identity=str)
+    def mail(order_id, letter=None):
+        return result
+
+    with warnings.catch_warnings(record=True, action="error") as shown, Harness(app):
+        assert mail(*arguments) is result
+    assert [phrase in str(warning.message) for warning in shown] == [True]
+
+
+def test_the_warning_about_a_recorded_result_that_cannot_be_read_is_shown():
+    app, _ = bank(strict=True)
+
+    @app.once("upgrade", identity=str)
+    def upgrade(member) -> Card:
+        return Card()
+
+    with Harness(app):
+        upgrade("ann")
+        with warned("upgrade has a recorded result"), patch.object(results, "recorded", side_effect=ValueError):
+            assert upgrade("ann") is None
 
 
 OWNERS_TESTS = """

@@ -141,6 +141,7 @@ OUTPUTS = {
 
 
 @pytest.mark.parametrize("order_id", [None, "private-id", 17, 1.5, uuid4()], ids=lambda value: type(value).__name__)
+@pytest.mark.filterwarnings("ignore:.*looks like an id")
 def test_a_helper_that_takes_an_id_first_is_one_warning_also_in_a_strict_app(order_id, caplog):
     app, name = IdempotentApp(strict=True), uuid4().hex
 

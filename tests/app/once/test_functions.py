@@ -39,6 +39,8 @@ from tests.support.http_requests import upload
 
 from .triggers import TRIGGERS, Storage, starlette_request, swallowing
 
+pytestmark = pytest.mark.filterwarnings("ignore:.*(a copy will not get|looks like an id)")
+
 
 def queued(**body):
     return func.QueueMessage(body=json.dumps(body))

@@ -27,6 +27,8 @@ from shared.app import IdempotentApp
 from shared.idempotency import Reason
 from shared.testing import Harness
 
+pytestmark = pytest.mark.filterwarnings("ignore:.*a copy will not get")
+
 NOTHING = TypedData()
 REFUSED = "the worker refuses the value"
 DECORATORS = {

@@ -84,6 +84,7 @@ async def test_stop_on_error_stops_a_fastapi_route_after_a_server_error_or_any_e
     assert await statuses(app, api, 2) == [status, retry]
 
 
+@pytest.mark.filterwarnings("ignore:.*a copy will not get")
 async def test_a_returned_response_overrides_the_status_of_the_parameter():
     def succeed(response, status):
         response.status_code = status

@@ -104,6 +104,7 @@ async def pay(order: dict, work):
         assert await Harness(module.app).send("orders", {"id": "1"}) == Processed("paid")
 
 
+@pytest.mark.filterwarnings("ignore:.*looks like an id")
 async def test_a_once_helper_with_an_undefined_parameter_type_repeats_its_result(loaded):
     source = """
 runs = []
