@@ -21,20 +21,20 @@ APP = f"{__name__}:current_app"
 BODY = b'{"tenant": "acme"}'
 ZERO = timedelta()
 TICK = timedelta.resolution
-CENTURY = timedelta(days=36_500)
+MILLENNIUM = timedelta(days=365_000)
 DURATIONS = {
     "longest": (TICK, timedelta.max),
     "seconds": (0, math.inf),
     "timeout": (TICK, timedelta.max),
     "retention": (TICK, timedelta(seconds=2**31 - 1)),
-    "keys_honoured_for": (ZERO, CENTURY),
-    "deadline": (TICK, CENTURY),
-    "lease": (TICK, CENTURY),
-    "skew": (ZERO, CENTURY),
-    "delay": (timedelta.min, 70 * CENTURY),
+    "keys_honoured_for": (ZERO, timedelta.max),
+    "deadline": (TICK, timedelta.max),
+    "lease": (TICK, timedelta.max),
+    "skew": (ZERO, timedelta.max),
+    "delay": (timedelta.min, 7 * MILLENNIUM),
     "time_to_live": (timedelta(seconds=1), timedelta(days=49)),
     "period": (TICK, timedelta.max),
-    "offset": (-70 * CENTURY, timedelta.max),
+    "offset": (-7 * MILLENNIUM, timedelta.max),
     "once_retention": (TICK, timedelta(days=24_855)),
     "once_wait": (ZERO, timedelta.max),
 }
