@@ -1,6 +1,5 @@
 """Logs operator actions to the app's telemetry. docs/reference/telemetry.md lists the fields."""
 
-import json
 import logging
 import os
 import sys
@@ -12,7 +11,7 @@ from azure.core.credentials import AccessToken, TokenCredential
 
 from ...idempotency.diagnostics.log_fields import log_with_fields
 from ...network.tokens import TOKEN_TIMEOUTS
-from ...telemetry.bounded import bounded_id, bounded_text
+from ...telemetry.bounded import bounded_id, bounded_text, quoted
 
 _logger = logging.getLogger("idempotency.operators")
 _DISABLE_EXPORTER_EXTRAS = (
@@ -35,7 +34,7 @@ def log(who: str, action: str, subject: str, message_id: str, why: str) -> None:
         "messageId": bounded_id(message_id),
         "why": bounded_text(why),
     }
-    sentence = f"{who}: {action} {subject}, message {json.dumps(fields['messageId'])}: {json.dumps(fields['why'])}"
+    sentence = f"{who}: {action} {subject}, message {quoted(fields['messageId'])}: {quoted(fields['why'])}"
     log_with_fields(_logger, logging.INFO, {"event": "OperatorActed", **fields}, "%s", sentence)
 
 
