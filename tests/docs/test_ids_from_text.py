@@ -56,6 +56,21 @@ RECIPES = {
         "wish-lists",
         lambda name: {"customer_id": "acme", "list_id": name, "title": "Birthday"},
     ),
+    "set_price": Recipe(
+        "ordering.md",
+        "prices",
+        "price-lists",
+        lambda name: {"market": "acme", "sku": name, "revision": 1, "cents": 1},
+        "price-{}".format,
+    ),
+    "change_order": Recipe(
+        "ordering.md",
+        "order-changes",
+        "tenants",
+        lambda name: {"order_id": name, "revision": 1, "status": "placed"},
+        "order-{}".format,
+        {"session_id": "acme:orders"},
+    ),
 }
 
 
@@ -118,3 +133,12 @@ async def test_a_coupon_with_a_long_code_can_be_redeemed():
         await harness.send(queue, {"customer_id": "acme", "code": "請" * 100})
 
     assert [document.get("status") for document in await harness.documents("coupons")] == [None, "redeemed"]
+
+
+@pytest.mark.parametrize("name", ["請" * 100, "FV/12/2026", "#1001"])
+async def test_a_client_reaches_a_resource_of_any_name_through_id_for(name):
+    harness = Harness(load("http.md").app)
+    path = "reviews/" + load("documents.md").id_for(name)
+
+    await harness.request("PUT", path, {"stars": 5})
+    assert (await harness.request("GET", path)).json() == {"stars": 5}
