@@ -226,7 +226,8 @@ async def test_a_request_is_reported_to_the_hook_with_the_consumer_name() -> Non
 def app_with(handler, **options):
     app = IdempotentApp(database="shop")
     orders = app.container("orders", partition_key="/order")
-    app.on_http("orders", name="orders", container=orders, partition=lambda _: "o1", **options)(handler)
+    options.setdefault("partition", lambda _: "o1")
+    app.on_http("orders", name="orders", container=orders, **options)(handler)
     return app
 
 
@@ -281,9 +282,35 @@ TOO_MUCH = "The request affects more data than one request may."
             422,
             "The request's id belongs to a resource that this request did not create.",
         ),
+        (
+            create_taken,
+            {"entity_id": lambda _: "x" * 2_000},
+            b"{}",
+            400,
+            "The id of the resource to create is too long, or has a character that an id cannot have.",
+        ),
+        (
+            create_taken,
+            {"partition": "order"},
+            b'{"order": 7}',
+            400,
+            "A value that says whom or what the request concerns has the wrong type or form.",
+        ),
         (refuse_as_too_large, {}, b"{}", 413, "Order at most ten items."),
     ],
-    ids=["empty", "binary", "no identity", "body", "commit", "find", "exists", "foreign entity", "the app's own text"],
+    ids=[
+        "empty",
+        "binary",
+        "no identity",
+        "body",
+        "commit",
+        "find",
+        "exists",
+        "foreign entity",
+        "invalid id",
+        "numeric partition",
+        "the app's own text",
+    ],
 )
 @virtual_time
 async def test_a_client_is_told_only_what_is_wrong_with_its_request(handler, options, body, status, detail):

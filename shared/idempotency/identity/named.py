@@ -1,6 +1,6 @@
 """Validates the partition key value and entity id that a message supplies. An invalid value rejects the message."""
 
-from ..errors import NoStableKey, TooLarge
+from ..errors import UNUSABLE_PARTITION, NoStableKey, TooLarge
 from ..storage.partition_key import partition_key_of
 
 _MAX_PARTITION_BYTES = 2048
@@ -34,7 +34,7 @@ def named_partition(value: object, store: object = None) -> str:
         try:
             value = key.text(value)
         except ValueError as error:
-            raise NoStableKey(f"The message has no usable partition. {error}") from None
+            raise NoStableKey(f"{UNUSABLE_PARTITION} {error}") from None
 
     partition = named(value, "partition")
     size = len(partition.encode())
