@@ -33,7 +33,7 @@ from .model import BlockedSession
 _NAMES_SHOWN = 10
 _MAX_PER_ROUND = 100
 """The most copies that are sent together. One entry can wait for any number of missing versions."""
-_IGNORED = f"Its type is ignored, so the copy only releases its session. {KEPT}"
+_IGNORED = f"Its type is ignored, so a copy is sent only to end its session's wait for it. {KEPT}"
 
 
 @dataclass(frozen=True, slots=True)
