@@ -151,6 +151,24 @@ async def test_a_query_cannot_enforce_a_limit(shop, book, is_safe):
         await verify(shop.app, bookings, schedules=5)
 
 
+@pytest.mark.parametrize("sessions", [False, True])
+async def test_only_a_session_keeps_an_old_total_from_reaching_the_provider_last(shop, sessions):
+    @shop.on("orders")
+    async def order(message: dict, work):
+        for total in (1, 2):
+            work.publish(shop.charges.message(ORDER | {"total": total}, session_id="ann"))
+
+    @shop.on("charges", publishes=[], sessions=sessions, effects=[Effect(name="report", repeatable=True)])
+    async def report_total(message: dict, work):
+        await work.effect("report", shop.charge, request=message)
+
+    def provider_has_the_newest_total(run):
+        assert run.calls("report")[-1].request["total"] == 2, "The old total came last."
+
+    with nullcontext() if sessions else pytest.raises(AssertionError, match="The old total came last"):
+        await verify(shop.app, [("orders", ORDER)], invariant=provider_has_the_newest_total, schedules=5)
+
+
 async def test_a_later_run_keeps_only_the_writes_outside_an_effects_function(shop):
     @shop.on("orders")
     async def order(message: dict, work):
@@ -298,6 +316,24 @@ async def test_steps_reach_each_of_many_customers_once_despite_a_failure(shop):
     await harness.run_timer("fees", MIDNIGHT + DAY)
 
     assert [message.json()["customer"] for message in harness.published()] == customers
+
+
+@pytest.mark.parametrize(("days_apart", "months"), [(31, [2]), (1, [1])], ids=["monthly", "daily"])
+async def test_a_failed_step_is_retried_only_by_a_run_that_yields_its_period_again(shop, days_apart, months):
+    async def fees_due(now):
+        yield Occurrence("fees", MIDNIGHT.replace(month=now.month, day=1), step="ann")
+
+    @shop.daily(partition="step", due=fees_due)
+    async def charge_fee(occurrence: Occurrence, work):
+        shop.fail_once(RuntimeError)
+        shop.calls.append(occurrence.due.month)
+
+    harness = shop.harness()
+    with pytest.raises(RuntimeError):
+        await harness.run_timer("fees", MIDNIGHT)
+    await harness.run_timer("fees", MIDNIGHT + days_apart * DAY)
+
+    assert shop.calls == months
 
 
 async def deliver_twice(shop, function):
