@@ -210,6 +210,22 @@ async def test_an_effects_function_decides_what_a_call_counts_as(shop, failure, 
     assert {rejected.reason for rejected in harness.rejected()} == set(reasons)
 
 
+@pytest.mark.parametrize(("catches", "reasons"), [(False, ["Unaccounted"]), (True, [])])
+async def test_a_decline_after_a_completed_call_must_be_caught(shop, catches, reasons):
+    async def decline(idempotency_key):
+        raise Refused("The address is unknown.")
+
+    @shop.on("orders", effects=[Effect(name="charge"), Effect(name="mail")])
+    async def order(message: dict, work):
+        await work.effect("charge", shop.charge)
+        with suppress(Refused) if catches else nullcontext():
+            await work.effect("mail", decline)
+
+    harness = shop.harness()
+    await harness.send("orders", ORDER)
+    assert [rejected.reason for rejected in harness.rejected()] == reasons
+
+
 @pytest.mark.parametrize(("varies", "reasons"), [(True, ["Unaccounted"]), (False, [])])
 async def test_a_request_must_be_equal_in_every_run(shop, varies, reasons):
     references = count()
@@ -392,3 +408,17 @@ async def test_a_helper_that_has_failed_returns_none(shop, checks, mails):
     await deliver_twice(shop, order)
     assert sent == mails
     assert shop.calls == ["o1"]
+
+
+@pytest.mark.parametrize("raises", [False, True])
+async def test_a_helpers_decline_is_reported_only_if_it_is_raised(shop, raises):
+    @shop.app.once("mail", identity=str, in_doubt="stop_on_error")
+    async def mail(id):
+        if raises:
+            raise RuntimeError("The address is unknown.")
+        return {"declined": True}
+
+    harness = shop.harness()
+    with pytest.raises(RuntimeError) if raises else nullcontext():
+        await harness.call(mail, "o1")
+    assert bool(harness.rejected()) == raises
