@@ -8,6 +8,6 @@ from .compat import aliases as _aliases
 from .idempotency import *  # noqa: F403 - re-export every public name of the core
 from .idempotency import __all__ as __all__
 
-__version__ = "0.13.0"
+__version__ = "0.14.0"
 
 _aliases.install()
