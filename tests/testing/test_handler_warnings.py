@@ -527,7 +527,9 @@ async def test_a_key_in_a_timer_without_due_gets_a_warning_and_its_call(kind, op
     assert len(harness.calls("charge")) == 2
 
 
-@pytest.mark.parametrize("options", [{"key": None}, {"effect": "rate"}, {"due": only_now}], ids=str)
+@pytest.mark.parametrize(
+    "options", [{"key": None}, {"effect": "rate"}, {"due": only_now}], ids=["single", "repeatable", "due"]
+)
 async def test_a_timer_gets_no_warning_for_a_single_or_repeatable_call_or_with_due(options):
     harness = Harness(timer_app(**options))
     with warned():
