@@ -352,6 +352,14 @@ async def test_a_failed_step_is_retried_only_by_a_run_that_yields_its_period_aga
     assert shop.calls == months
 
 
+async def test_a_containers_store_leaves_out_the_matches_beyond_its_limit(shop):
+    with shop.harness() as harness:
+        for customer in ("ann", "bob", "eve"):
+            await harness.seed("customers", "roster", {"id": customer})
+
+        assert len(await shop.customers.store.find("roster", {}, limit=2)) == 2
+
+
 async def deliver_twice(shop, function):
     """Return what each delivery returned or raised."""
     harness = shop.harness()
