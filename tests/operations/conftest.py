@@ -4,7 +4,7 @@ Local Service Bus and Cosmos DB servers run in the test process. All tests share
 """
 
 import json
-from contextlib import AsyncExitStack
+from contextlib import AsyncExitStack, asynccontextmanager
 from dataclasses import dataclass, replace
 from pkgutil import resolve_name
 
@@ -97,9 +97,15 @@ async def azurite(tmp_path_factory):
 @pytest_asyncio.fixture
 async def hotel(azurite, tmp_path, request):
     """Run the hotel test app on local services. To run another app, set `APP = "module:name"` in the test module."""
-    name = getattr(request.module, "APP", "tests.support.hotel:app")
+    async with hotel_for(getattr(request.module, "APP", "tests.support.hotel:app"), azurite, tmp_path) as running:
+        yield running
+
+
+@asynccontextmanager
+async def hotel_for(name, azurite, folder, **further_settings):
+    """Run the app `name` on empty services, for a test that needs them more than once."""
     declarations = declarations_of(resolve_name(name))
-    (topology := tmp_path / "topology.json").write_text(json.dumps(declarations.topology.to_json()))
+    (topology := folder / "topology.json").write_text(json.dumps(declarations.topology.to_json()))
     async with TableServiceClient.from_connection_string(azurite) as tables:
         async for table in tables.list_tables():
             await tables.delete_table(table.name)
@@ -110,7 +116,10 @@ async def hotel(azurite, tmp_path, request):
             "ServiceBusConnection": bus.connection_string,
             "CosmosConnection": cosmos.connection_string,
             "AzureWebJobsStorage": azurite,
+            **further_settings,
         }
         services = Services.of(declarations, Target("the test", settings))
-        yield Hotel(services, Terminal(tmp_path, settings, name), bus, cosmos)
-        await services.close()
+        try:
+            yield Hotel(services, Terminal(folder, settings, name), bus, cosmos)
+        finally:
+            await services.close()
