@@ -7,9 +7,12 @@ from contextlib import asynccontextmanager
 from typing import NamedTuple
 
 from ..documents.unit_of_work import UnitOfWork
-from ..errors import Contended, HandlerTimeout
+from ..errors import Contended, HandlerTimeout, TransientFailure
+from ..retries.repeating import RepeatedBy
 from ..state.pending_message import PendingMessage
 from .handler_thread import HandlerThread, WaitForThread
+
+_STILL_RUNNING = "The thread of an earlier run of this message timed out, and has yet to end."
 
 
 class _Abandoned(NamedTuple):
@@ -17,6 +20,22 @@ class _Abandoned(NamedTuple):
     """The partition and key."""
     timeout: HandlerTimeout | None
     """Set if later tries of the message fail with this timeout too, instead of waiting for the thread."""
+    thread: HandlerThread
+    is_failure: bool
+    """Whether later tries count as failed and not as busy. Without a broker or a claim, nothing else is listed."""
+
+    def error(self) -> Exception:
+        if self.timeout:
+            return HandlerTimeout(self.timeout.seconds, self.timeout.place)
+
+        place = self.thread.place()
+        text = f"{_STILL_RUNNING} It is waiting in {place}." if place else _STILL_RUNNING
+        if not self.is_failure:
+            return Contended(text)
+
+        failure = TransientFailure(text)
+        failure.from_handler = True
+        return failure
 
 
 class HandlerThreads:
@@ -43,15 +62,15 @@ class HandlerThreads:
         """Wait for a place, and set `work.thread`.
 
         If the thread is still running after the block, it gives up its place and takes the message's claim with it.
-        Until it ends, this raises `Contended` for the message, or its timeout again if it stops a stream.
+        Until it ends, this raises an error for the message that says where the thread is waiting.
         """
         name = message.identified.partition, message.identified.key.digest
         async with self._places:
             abandoned = next((earlier for earlier in self._abandoned.values() if earlier.message == name), None)
-            if abandoned and abandoned.timeout:
-                raise HandlerTimeout(abandoned.timeout.seconds, abandoned.timeout.place)
-            if abandoned or message.has_lost_thread:
-                raise Contended("The thread of an earlier run of this message timed out, and has yet to end.")
+            if abandoned:
+                raise abandoned.error()
+            if message.has_lost_thread:
+                raise Contended(_STILL_RUNNING)
 
             thread = work.thread = self.new_thread()
             self.in_use += 1
@@ -72,7 +91,8 @@ class HandlerThreads:
 
         # A claim's external call may be in progress, so that message cannot be rejected before the thread has ended.
         timeout = message.state.timeout if message.config.stream and not claim else None
-        self._abandoned[waiter] = _Abandoned(name, timeout)
+        is_failure = not claim and message.config.repeated_by is not RepeatedBy.BROKER
+        self._abandoned[waiter] = _Abandoned(name, timeout, thread, is_failure)
 
 
 async def _end_of(thread: HandlerThread) -> None:
