@@ -7,9 +7,10 @@ from unittest.mock import AsyncMock, Mock
 import pytest
 from azure.cosmos.aio import CosmosClient
 
-from bench import readme_apps
 from bench.start_apps.round_trips import round_trips
 from local.cosmos import Cosmos
+from shared.app import IdempotentApp
+from shared.idempotency import UnitOfWork
 from shared.stores.cosmos_account import ContainerUnusable
 
 TOPOLOGY = {"database": "bank", "containers": {"accounts": {"partitionKeyPath": "/accountId"}}}
@@ -29,13 +30,21 @@ async def cosmos(tmp_path):
 
 @pytest.fixture
 async def app(cosmos, monkeypatch):
-    """The README's new app, whose handler reads one document."""
+    """An app like the README's, whose handler reads one document. A clone's owner may have replaced that page."""
     for name, value in (SETTINGS | {"CosmosConnection": cosmos.connection_string}).items():
         monkeypatch.setenv(name, value)
-    namespace = {"__name__": __name__}
-    exec(readme_apps.new_app(), namespace)  # noqa: S102
-    yield namespace["app"]
-    await namespace["app"].runtime.close()
+
+    app = IdempotentApp(database="bank", strict=True)
+    accounts = app.container("accounts", partition_key="/accountId")
+    events = app.topic("account-events")
+
+    @app.on_queue("deposits", container=accounts, partition="account_id", publishes=[events])
+    async def deposit(message: dict, work: UnitOfWork):
+        work.upsert(await work.get("balance") or {"id": "balance"})
+        work.publish(events.message(message))
+
+    yield app
+    await app.runtime.close()
 
 
 @pytest.mark.parametrize(("level", "expected"), [("Strong", 5), ("BoundedStaleness", 5), ("Session", 7)])
