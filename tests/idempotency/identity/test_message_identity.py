@@ -299,7 +299,7 @@ async def test_the_rejection_says_what_a_declared_identity_lacks(identity, messa
 
     problem = (await harness.request("POST", "route", body, idempotency_key="k")).json()
     assert problem["type"].endswith("key-unusable")
-    assert cause in problem["detail"]
+    assert cause.replace(NO_ID_RETURNED, "The request lacks the value that identifies it.") in problem["detail"]
     assert "Idempotency-Key" not in str(problem)
 
 
