@@ -23,7 +23,7 @@ def recipe_with(text):
 @pytest.mark.parametrize("shell", SHELLS)
 @pytest.mark.parametrize("name", RECIPES)
 def test_a_failed_step_stops_the_recipe_and_leaves_the_shell_open(tmp_path, name, shell):
-    Shell(tmp_path, shell).assert_each_failure_stops(RECIPES[name])
+    Shell(tmp_path, shell, also_faked=["python3.13"]).assert_each_failure_stops(RECIPES[name])
 
 
 @pytest.mark.parametrize("app", ["func-shop", "func-billing"])

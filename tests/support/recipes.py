@@ -10,8 +10,7 @@ SHELLS = {
     "terminal": ["bash", "--norc", "--noediting", "+O", "interactive_comments", "-i"],
 }
 _REAL = ["base64", "cut", "date", "sh", "tr", "xargs"]
-_PYTHONS = ["python", "python3.13"]
-_FAKED = ["az", "azd", "func", "gh", "git", "idempotent-consumers", "make", "pip", "pytest", *_PYTHONS, "rm"]
+_FAKED = ["az", "azd", "func", "gh", "git", "idempotent-consumers", "make", "pip", "pytest", "python", "rm"]
 _SCRIPTS = ["infra/hooks/package.sh", ".venv/bin/activate"]
 _FAKE = """#!/bin/sh
 read -r step < "$HOME/next-step"
@@ -36,12 +35,12 @@ class Pasted(NamedTuple):
 
 
 class Shell:
-    def __init__(self, folder, kind="script"):
+    def __init__(self, folder, kind="script", also_faked=()):
         self._folder = folder
         program, *options = SHELLS[kind]
         self._command = [shutil.which(program), *options]
 
-        for name in [*_SCRIPTS, *(f"bin/{name}" for name in _FAKED)]:
+        for name in [*_SCRIPTS, *(f"bin/{name}" for name in [*_FAKED, *also_faked])]:
             file = folder / name
             file.parent.mkdir(parents=True, exist_ok=True)
             file.write_text(_FAKE.format(name=file.name))
