@@ -155,6 +155,7 @@ CASES = [
 ]
 
 
+@pytest.mark.filterwarnings("ignore:.*a copy will not get its result")  # HTTP streams return an unannotated response.
 @pytest.mark.parametrize("fault", FATES)
 @pytest.mark.parametrize(("host", "in_doubt"), CASES)
 async def test_no_work_is_lost_that_the_plain_function_would_have_done(host, in_doubt, fault):
