@@ -93,6 +93,16 @@ class OnceApp:
             output.set(output_values(result)[message["id"]])
             return output.get()
 
+        @app.once(
+            "upload",
+            identity=lambda request: request.params["id"],
+            fingerprint=lambda request: request.get_body(),
+            in_doubt="repeat",
+            retention=RETENTION,
+        )
+        async def upload(request: func.HttpRequest) -> func.HttpResponse:
+            return func.HttpResponse(result)
+
         orders = app.container("orders", partition_key="/orderId")
 
         @app.on_queue(
@@ -106,6 +116,7 @@ class OnceApp:
         self.invoice, self.respond = invoice, respond
         self.report, self.opaque = report, opaque
         self.forward = forward
+        self.upload = upload
         self.mail = app.once("mail", **by_id)(work)
         self.pay = app.once("pay", in_doubt="stop", **by_id)(work)
 
@@ -120,6 +131,14 @@ class OnceApp:
             "output": copy.get(),
             "response": (response.status_code, response.headers["Location"], response.get_body()),
         }
+
+    async def send_form(self, boundary, text="a receipt"):
+        """Upload a multipart form under the same id as always, and return the response's status and body."""
+        body = f'--{boundary}\r\nContent-Disposition: form-data; name="file"\r\n\r\n{text}\r\n--{boundary}--\r\n'
+        headers = {"Content-Type": f"multipart/form-data; boundary={boundary}"}
+        request = func.HttpRequest("POST", "/", params={"id": "form"}, headers=headers, body=body.encode())
+        response = await self.upload(request)
+        return response.status_code, response.get_body()
 
     async def send_typed(self, settings, message_type):
         delivery = lib.Delivery(

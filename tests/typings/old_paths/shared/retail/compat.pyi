@@ -1,1 +1,0 @@
-from shared.compat.sample.runtime import *
