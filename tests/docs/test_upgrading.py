@@ -1,4 +1,4 @@
-"""Follows the links from the changelog to the upgrade notes, and runs the git commands of docs/upgrading.md."""
+"""Checks the changelog's headings, and runs the git commands of docs/upgrading.md."""
 
 import os
 import re
@@ -8,6 +8,7 @@ import subprocess
 import pytest
 
 from shared import __version__
+from tests.compat.recorded import RELEASES
 
 from .pages import ROOT, path_of
 
@@ -18,13 +19,11 @@ IDENTITY = {f"GIT_{role}_{part}": "shop" for role in ("AUTHOR", "COMMITTER") for
 OLD = {"library.py": "version = 1\n", "moved.py": "steps = 3\n", "function_app.py": "sample = True\n"}
 
 
-def test_each_version_in_the_changelog_links_to_the_notes_for_upgrading_to_it():
-    heading = r"^## \[([\d.]+)\]\(docs/reference/upgrade-notes.md#from-.+-to-(\d+)\)"
-    links = dict(re.findall(heading, (ROOT / "CHANGELOG.md").read_text(), re.MULTILINE))
-    versions = re.findall(r"^## From .+ to (.+)", path_of("reference/upgrade-notes.md").read_text(), re.MULTILINE)
+def test_the_changelog_has_an_entry_for_this_version_and_names_each_recorded_release():
+    changelog = (ROOT / "CHANGELOG.md").read_text()
 
-    assert versions[0] == __version__
-    assert links == {version: version.replace(".", "") for version in versions}
+    assert re.findall(r"^## ([\d.]+)", changelog, re.MULTILINE)[0] == __version__
+    assert re.findall(r"^## .*, commit `(\w+)`", changelog, re.MULTILINE) == list(reversed(RELEASES))
 
 
 def run(folder, commands):
