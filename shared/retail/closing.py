@@ -10,9 +10,10 @@ from decimal import Decimal
 from typing import Any, Self
 
 from ..app import IdempotentBlueprint
-from ..idempotency import Delivery, IndexedStore, Malformed, Occurrence, UnitOfWork
+from ..idempotency import Delivery, Malformed, Occurrence, UnitOfWork
 from .entities import stock, warehouses
 from .messages import ID
+from .queries import Queries
 
 WAREHOUSE_DAY = "warehouseDay"
 """The name of an indexed field, used to find a day's stock movements and summaries across partitions.
@@ -42,6 +43,7 @@ If a movement arrives even later, the summary is recomputed.
 """
 
 blueprint = IdempotentBlueprint()
+queries = blueprint.dependency(Queries, close=Queries.close)
 
 
 @dataclass(frozen=True, slots=True)
@@ -136,8 +138,7 @@ def summary_id(delivery: Delivery) -> str:
 class Days:
     """Finds the days whose stock summary is missing or needs correcting, and computes it from the day's movements."""
 
-    movements: IndexedStore
-    summaries: IndexedStore
+    queries: Queries
 
     async def due(self, now: datetime) -> AsyncGenerator[Occurrence]:
         """Yield the summaries that are due, oldest first, and then the corrections that are due.
@@ -145,13 +146,13 @@ class Days:
         The search resumes after the newest stored summary and correction, so it catches up after downtime or a crash.
         """
         today = (now - _GRACE_PERIOD).astimezone(UTC).date().isoformat()
-        last = await self.summaries.highest(WAREHOUSE_DAY) or ""
-        while following := await self.movements.lowest(WAREHOUSE_DAY, above=last, below=today):
+        last = await self.queries.highest(warehouses, WAREHOUSE_DAY) or ""
+        while following := await self.queries.lowest(stock, WAREHOUSE_DAY, above=last, below=today):
             yield WarehouseDay.read(following).over
             last = following
         next_hour = f"{now.astimezone(UTC) + timedelta(hours=1):{_HOUR_FORMAT}}"
-        last = await self.summaries.highest(CORRECTION) or ""
-        while following := await self.movements.lowest(CORRECTION, above=last, below=next_hour):
+        last = await self.queries.highest(warehouses, CORRECTION) or ""
+        while following := await self.queries.lowest(stock, CORRECTION, above=last, below=next_hour):
             hour, _, day = following.partition("/")
             yield Occurrence(_CORRECTION_SCHEDULE, datetime.strptime(hour, _HOUR_FORMAT).replace(tzinfo=UTC), day)
             last = following
@@ -163,7 +164,7 @@ class Days:
         """
         before = await work.get(closed.summary_id) if closed.correction else None
         count, incoming, outgoing = 0, Decimal(0), Decimal(0)
-        async for movement in self.movements.having(WAREHOUSE_DAY, str(closed)):
+        async for movement in self.queries.having(stock, WAREHOUSE_DAY, str(closed)):
             quantity = Decimal(movement.body["quantity"])
             count, incoming, outgoing = (
                 count + 1,
@@ -179,15 +180,11 @@ class Days:
         return {"warehouse": closed.warehouse, "day": closed.day.isoformat(), **summary}
 
 
-def _days() -> Days:
-    return Days(movements=stock.store, summaries=warehouses.store)
-
-
 # The timer fires every hour, so that a failed run is retried, and an outdated summary recomputed, within the same day.
 @blueprint.on_timer(
     "0 0 * * * *",
     name="close_of_day",
-    due=lambda now: _days().due(now),
+    due=lambda now: Days(queries.value).due(now),
     container=warehouses,
     partition=warehouse_of,
     entity_id=summary_id,
@@ -195,4 +192,4 @@ def _days() -> Days:
 )
 async def close_of_day(closed: WarehouseDay, work: UnitOfWork) -> dict[str, Any]:
     """Write the summary of one warehouse's stock movements on one day."""
-    return await _days().close_of_day(closed, work)
+    return await Days(queries.value).close_of_day(closed, work)

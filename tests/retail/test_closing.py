@@ -13,8 +13,10 @@ from shared.retail.stock import StockMovement, record_movement
 from shared.stores.memory import MemoryStore
 from shared.transports.timer import CatchUpConsumer, catch_up
 from tests.support.clock import ManualClock
+from tests.support.consumers import build_consumer
 from tests.support.counter import Bench, delivery
 from tests.support.event_batches import movement_body
+from tests.support.memory_queries import MemoryQueries
 
 
 class Shop:
@@ -24,7 +26,8 @@ class Shop:
         self.clock = before.clock if before else ManualClock()
         self.stock = before.stock if before else MemoryStore("sku", clock=self.clock)
         self.warehouses = before.warehouses if before else MemoryStore("warehouse", clock=self.clock)
-        self.days = Days(self.stock, self.warehouses)
+        self.queries = MemoryQueries({"stock": self.stock, "warehouses": self.warehouses}.get)
+        self.days = Days(self.queries)
 
     async def move(self, id: str, quantity: str, at: str, warehouse: str = "north") -> None:
         body = movement_body(id, f"sku-{id}", quantity=quantity, occurredAt=at, warehouse=warehouse)
@@ -36,7 +39,7 @@ class Shop:
     async def close(self, now: str) -> int:
         """Run the daily summary timer at `now`. Return how many summaries and summary corrections it processed."""
         self.clock.moment = datetime.fromisoformat(now)
-        consumer: IdempotentConsumer[WarehouseDay] = IdempotentConsumer(
+        consumer: IdempotentConsumer[WarehouseDay] = build_consumer(
             name="close_of_day",
             parse=WarehouseDay.from_delivery,
             partition=warehouse_of,
@@ -151,6 +154,6 @@ async def test_the_backfill_corrects_a_day_with_movements_from_before_the_index(
     await shop.stock.commit("sku-old", [Create("movement-old", old)])
     await shop.move("new", "1", "2026-01-30T11:00:00Z")
     await shop.close("2026-01-31T02:00:00+00:00")
-    assert [await backfill(shop.stock, shop.clock) for _ in range(2)] == [1, 0]
+    assert [await backfill(shop.queries, shop.stock, shop.clock) for _ in range(2)] == [1, 0]
     await shop.close("2026-01-31T03:00:00+00:00")
     assert await shop.summary("2026-01-30") == (2, "5", "0")

@@ -36,6 +36,7 @@ from shared.retail.payments import CHARGE, Receipt, Till
 from shared.stores.memory import MemoryStore
 from tests.support import examples
 from tests.support.cancelled_connects import NO_HARM, STEPS, cancel_connects
+from tests.support.consumers import build_consumer, changed_consumer
 
 TRACE = "00-" + "a" * 32 + "-" + "b" * 16 + "-01"
 MOMENT = datetime(2026, 1, 31, 12, tzinfo=UTC)
@@ -68,7 +69,7 @@ async def consumer(provider: Provider, store: MemoryStore) -> AsyncIterator[Idem
     """Build the payment consumer. The provider's URL ends in a slash, to check that the client accepts one."""
     payments = HttpPayments(lambda: provider.endpoint + "/")
     till = Till(payments)
-    yield IdempotentConsumer(
+    yield build_consumer(
         name="charge_payment",
         parse=OrderPlaced.from_delivery,
         partition=order_of,
@@ -116,7 +117,7 @@ async def test_order_is_charged_once_if_the_provider_fails_before_or_after_charg
     provider.faults.add(Fault(call="charge", when=when, **effect))
     # A charge that is not found may still arrive until its deadline, so the consumer waits that long.
     [charge] = consumer.effects
-    consumer = replace(consumer, effects=(replace(charge, deadline=timedelta(seconds=2)),))
+    consumer = changed_consumer(consumer, effects=(replace(charge, deadline=timedelta(seconds=2)),))
     assert isinstance(await consumer.consume(DELIVERY), Processed)
     assert len(provider.books.entries()) == 1
 

@@ -8,7 +8,6 @@ import pytest
 from shared.idempotency import (
     Create,
     Delivery,
-    IdempotentConsumer,
     InboxMarker,
     Line,
     Outcome,
@@ -19,6 +18,7 @@ from shared.idempotency import (
 )
 from shared.retail.steps import STEPS, AdvanceOrder, advance_order, order_in_session
 from shared.stores.memory import MemoryStore
+from tests.support.consumers import build_consumer
 
 
 def step(name: str, order_id: str = "1001", **changes: Any) -> Delivery:
@@ -33,7 +33,7 @@ class Warehouse:
 
     def __init__(self) -> None:
         self.store = MemoryStore(partition_property="orderId")
-        self.consumer = IdempotentConsumer(
+        self.consumer = build_consumer(
             name="advance_order",
             parse=AdvanceOrder.from_delivery,
             partition=order_in_session,

@@ -3,9 +3,12 @@
 from datetime import UTC, datetime, timedelta
 
 from function_app import app
+from shared.app.wiring.context import handler_scope
+from shared.retail.closing import queries
 from shared.testing import Harness, Message, Tick, verify
 from tests.support.event_batches import movement_members
 from tests.support.examples import ORDER_ID, place_order_members
+from tests.support.memory_queries import MemoryQueries
 
 RECEIPT = {"chargeId": "ch-1", "isTaken": True}
 
@@ -22,7 +25,9 @@ async def test_an_order_with_its_payment_notification_and_first_step():
 async def test_stock_movements_and_the_close_of_their_day():
     movements = [Message("stock-movements", movement_members(id), message_id=id, partition_key="sku-1") for id in "ab"]
     messages = [*movements, Tick("close_of_day", datetime(2026, 2, 1, 12, tzinfo=UTC))]
-    assert (await verify(app, messages, now=datetime(2026, 1, 31, 13, tzinfo=UTC), schedules=20)).schedules > 50
+    fakes = {queries: MemoryQueries(lambda name: handler_scope().stores[name].memory)}
+    now = datetime(2026, 1, 31, 13, tzinfo=UTC)
+    assert (await verify(app, messages, dependencies=fakes, now=now, schedules=20)).schedules > 50
 
 
 async def test_a_late_movement_and_a_late_copy_count_once_in_the_stock_level():
