@@ -26,6 +26,7 @@ from shared.idempotency import (
     CompletedMarkers,
     Delivery,
     Document,
+    Handler,
     IdempotentConsumer,
     InboxMarker,
     Operation,
@@ -70,6 +71,19 @@ class NullStore:
     async def read_across(self, places: Sequence[Place]) -> Mapping[Place, Document]:  # noqa: ARG002
         return {}
 
+    async def find(
+        self,
+        partition: str,  # noqa: ARG002
+        where: Mapping[str, object],  # noqa: ARG002
+        *,
+        limit: int,  # noqa: ARG002
+        bookmark: str | None = None,  # noqa: ARG002
+    ) -> Sequence[Document]:
+        return []
+
+    async def latest_bookmark(self, partition: str) -> str | None:  # noqa: ARG002
+        return None
+
     async def commit(self, partition: str, operations: Sequence[Operation]) -> Sequence[str]:  # noqa: ARG002
         return ["etag"] * len(operations)
 
@@ -112,15 +126,14 @@ def consumer(result_bytes: int) -> IdempotentConsumer[dict[str, Any]]:
         # Each result is a different string, because a string shared by all cached markers would understate memory use.
         return str(message["id"]).ljust(result_bytes, ".")
 
-    return IdempotentConsumer(
-        name="note",
+    handler = Handler(
+        function=note,
         parse=lambda delivery: dict(json.loads(delivery.body)),
         partition=lambda delivery: delivery.message_id,
-        handler=note,
-        store=NullStore(),
         placement=InboxMarker(DAY),
-        cache=CompletedMarkers(_CACHE_SIZE, DAY.duration),
     )
+    cache = CompletedMarkers(_CACHE_SIZE, DAY.duration)
+    return IdempotentConsumer(name="note", handlers=[handler], store=NullStore(), cache=cache)
 
 
 def memory_after(result_bytes: int, stops: Sequence[int]) -> list[float]:
@@ -153,7 +166,9 @@ async def _memory_in_trouble(stops: Sequence[int]) -> list[float]:
         work.upsert(balance | {"deposits": balance["deposits"] + 1})
 
     store = OneBalanceStore()
-    subject = replace(consumer(0), handler=deposit, store=store, partition=lambda each: each.partition_key)
+    noting = consumer(0)
+    handler = replace(noting.handlers[0], function=deposit, partition=lambda delivery: delivery.partition_key)
+    subject = replace(noting, handlers=[handler], store=store)
     numbers = itertools.count()
     samples = []
 

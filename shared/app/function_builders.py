@@ -33,7 +33,7 @@ def replace_builder_list(app: DecoratorApi, builders: list[FunctionBuilder]) -> 
 def builders_of(app: object) -> list[FunctionBuilder]:
     """Return the builders of an app or blueprint, without making a blueprint generate its functions.
 
-    Any other object has none, such as the `Declarations` that stand for a hand-wired app.
+    Any other object has none, such as `Declarations`.
     """
     has_functions = isinstance(app, DecoratorApi) or hasattr(app, _BUILDERS)
     return builder_list(app).copy() if has_functions else []

@@ -3,12 +3,13 @@
 from .harness import Harness
 from .messages import EffectCall, Message, PublishedMessage, RejectedMessage, Request, Response, Tick
 from .report import LikelyMistakeWarning
-from .verifier.invariant import Run
+from .verifier.invariant import Invariant, Run
 from .verifier.verification import Verification, verify
 
 __all__ = [
     "EffectCall",
     "Harness",
+    "Invariant",
     "LikelyMistakeWarning",
     "Message",
     "PublishedMessage",

@@ -16,7 +16,6 @@ from shared.idempotency import (
     Delivery,
     Destination,
     DestinationKind,
-    IdempotentConsumer,
     InboxMarker,
     OutboxMessage,
     Processed,
@@ -26,6 +25,7 @@ from shared.idempotency import (
 )
 from shared.retail.events import CUSTOMER_EVENTS, ORDER_EVENTS, order_placed
 from shared.stores.cosmos import CosmosStore
+from tests.support.consumers import build_consumer
 
 from .desk import Desk
 
@@ -60,7 +60,7 @@ async def publish(
         for message in to_publish:
             work.publish(message)
 
-    consumer = IdempotentConsumer(
+    consumer = build_consumer(
         name="publish",
         parse=lambda _: messages,
         partition=lambda _: partition,

@@ -17,7 +17,6 @@ from shared.idempotency import (
     Delete,
     Duplicate,
     EntityAsMarker,
-    LatestStateConsumer,
     Line,
     OutboxMessage,
     Processed,
@@ -33,6 +32,7 @@ from shared.stores.cosmos import CosmosStore
 from shared.stores.cosmos_account import Account, open_client, open_container
 from shared.stores.cosmos_session import Session
 from shared.transports.http_resource import HttpResource, get, put
+from tests.support.consumers import latest_state_consumer
 from tests.support.counter import Bench, delivery, kinds, many, parse
 from tests.support.relaying import IN_LINE
 
@@ -168,7 +168,7 @@ async def test_an_outbox_key_that_another_process_blocked_waits(two):
 
 
 async def test_a_state_that_another_process_deleted_is_not_stale(two, database):
-    latest = LatestStateConsumer(
+    latest = latest_state_consumer(
         name="c", parse=parse, partition=lambda _: two.partition, state=lambda _: State({"id": "s"}, 1), store=two.ours
     )
     await latest.consume_all([two.message()])

@@ -22,6 +22,7 @@ from shared.idempotency import (
     Upsert,
 )
 from tests.support.clock import ManualClock
+from tests.support.consumers import build_consumer
 from tests.support.counter import DAY, add, delivery, open_entity, parse
 
 from . import assumes
@@ -43,7 +44,7 @@ def consumer(subject: Subject, **changes: Any) -> IdempotentConsumer[dict[str, A
         "placement": InboxMarker(DAY),
         "clock": ManualClock(),
     }
-    return IdempotentConsumer(**(parts | changes))
+    return build_consumer(**(parts | changes))
 
 
 async def total(subject: Subject) -> int:

@@ -73,9 +73,8 @@ async def test_bank_example_applies_and_publishes_a_duplicated_deposit_once(runn
         await eventually_equal(published, 1)
 
 
-@pytest.mark.parametrize(("file", "topology"), [("hotel_wired.py", APPS / "hotel_topology.json"), ("hotel.py", None)])
-async def test_the_hotel_gives_the_same_results_wired_by_hand_and_with_decorators(running, file, topology):
-    async with running(file, "hotel.py", topology) as (stack, runtime), aiohttp.ClientSession() as http:
+async def test_the_hotel_applies_each_message_once(running):
+    async with running("hotel.py", "hotel.py", None) as (stack, runtime), aiohttp.ClientSession() as http:
         stays = {"b1": 2, "b2": 1, "refused": 0, "malformed": "many"}
         bodies = {
             id: json.dumps({"booking_id": id, "nights": nights, "price": "80.10"}) for id, nights in stays.items()

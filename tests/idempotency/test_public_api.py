@@ -1,4 +1,4 @@
-"""Checks the public API of `shared.idempotency`, and that the package imports only the standard library."""
+"""Checks the exports of `shared.idempotency`, and that the package imports only the standard library."""
 
 import ast
 import sys

@@ -14,6 +14,7 @@ from contextlib import suppress
 from dataclasses import dataclass, field, fields
 from datetime import UTC, datetime
 from typing import NamedTuple
+from unittest.mock import AsyncMock
 from uuid import UUID
 
 import azure.functions as func
@@ -240,8 +241,9 @@ class Queue(Source):
 
     async def process(self, message):
         """Return the reason for which the message is dead-lettered, if it is."""
-        with pytest.raises(service_bus.MessageRejected, match=r"^Refused"):
-            await service_bus.consume(self.declared, message)
+        settlement = AsyncMock()
+        await service_bus.consume(self.declared, message, settlement)
+        assert settlement.dead_letter.call_args.args[1] == "Refused"
         return "Refused"
 
 

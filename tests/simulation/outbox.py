@@ -98,6 +98,9 @@ class Relay:
         database = self._outbox.database
         return database.read(partition, ids, database.latest(partition))
 
+    async def latest_bookmark(self, partition):
+        return None
+
     async def commit(self, partition: str, operations: Sequence[Operation]) -> None:
         await self._at("mark", lambda: self._outbox.database.commit(partition, operations))
 

@@ -60,7 +60,7 @@ class Consumer:
     versions: bool = False
     """Whether messages carry versions: the number in their id."""
     latest: bool = False
-    """Whether it is a `LatestStateConsumer`: what a message says replaces what is there, and there are no markers."""
+    """Whether it has `latest_state`: what a message says replaces what is there, and there are no markers."""
 
     def entity(self, id: str) -> str | None:
         """The document that carries the marker of a message."""
@@ -171,7 +171,7 @@ class Plan:
         lines += ["calls take turns from the start"] if self.starts_in_turns else []
         lines += [str(self.queue)] if self.queue else []
         for each in self.consumers:
-            placement = "EntityAsMarker" if each.entities else "LatestStateConsumer" if each.latest else "InboxMarker"
+            placement = "EntityAsMarker" if each.entities else "NoMarker" if each.latest else "InboxMarker"
             shared = "shared " if each.shared_cache else ""
             lines.append(
                 f"consumer {each.name}: {placement}, "

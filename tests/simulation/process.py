@@ -20,7 +20,6 @@ from shared.idempotency import (
     Event,
     IdempotentConsumer,
     InboxMarker,
-    LatestStateConsumer,
     Malformed,
     Marker,
     Operation,
@@ -35,6 +34,7 @@ from shared.idempotency import (
     Unsent,
     Versions,
 )
+from tests.support.consumers import build_consumer, latest_state_consumer
 
 from . import steps
 from .broker import Copy
@@ -159,7 +159,7 @@ class Process:
         self._time = time
         self._wait = wait
         self._told = told
-        self._consumers: dict[str, IdempotentConsumer[Any] | LatestStateConsumer[Any]] = {}
+        self._consumers: dict[str, IdempotentConsumer[Any]] = {}
         self._cache: CompletedMarkers | None = None
         self.dead = False
         self.on_run: Callable[[Call, Copy], None] = lambda call, copy: None
@@ -177,7 +177,7 @@ class Process:
     def __str__(self) -> str:
         return f"process {self.number}"
 
-    def consumer(self, declared: Consumer) -> IdempotentConsumer[Any] | LatestStateConsumer[Any]:
+    def consumer(self, declared: Consumer) -> IdempotentConsumer[Any]:
         """The consumer as this process runs it."""
         if declared.name not in self._consumers:
             self._consumers[declared.name] = (self._build_latest if declared.latest else self._build)(declared)
@@ -193,7 +193,7 @@ class Process:
         def entity_of(delivery: Delivery) -> str | None:
             return declared.entity(str(delivery.message_id))
 
-        return IdempotentConsumer(
+        return build_consumer(
             name=declared.name,
             parse=self._parse,
             partition=lambda delivery: delivery.partition_key,
@@ -210,8 +210,8 @@ class Process:
             random=lambda: 0.5,
         )
 
-    def _build_latest(self, declared: Consumer) -> LatestStateConsumer[Any]:
-        return LatestStateConsumer(
+    def _build_latest(self, declared: Consumer) -> IdempotentConsumer[Any]:
+        return latest_state_consumer(
             name=declared.name,
             parse=self._parse,
             partition=lambda delivery: delivery.partition_key,
@@ -297,6 +297,9 @@ class Process:
     async def claimed(self, since: datetime, until: datetime) -> Sequence[tuple[str, Document]]:
         found: Sequence[tuple[str, Document]] = await self._at("claimed", between=(since, until))
         return found
+
+    async def latest_bookmark(self, partition):
+        return None
 
     async def commit(self, partition: str, operations: Sequence[Operation]) -> Sequence[str]:
         etags: Sequence[str] = await self._at("commit", partition=partition, operations=operations)

@@ -6,7 +6,6 @@ import pytest
 
 from shared.idempotency import (
     Create,
-    IdempotentConsumer,
     InboxMarker,
     Processed,
     RetentionWindow,
@@ -17,6 +16,7 @@ from shared.stores.late import LateStore
 from shared.stores.memory import MemoryStore
 from tests.support import examples
 from tests.support.clock import ManualClock
+from tests.support.consumers import build_consumer
 from tests.support.handlers import PlaceOrder, order_id_of, place_order
 
 
@@ -79,7 +79,7 @@ async def test_a_cancelled_call_does_not_cancel_the_opening() -> None:
 async def test_the_consumer_retries_until_the_store_opens() -> None:
     """The message is processed in the same invocation, once the database is available."""
     opening, clock = Opening(failures=3), ManualClock()
-    consumer = IdempotentConsumer(
+    consumer = build_consumer(
         name="place_order",
         parse=PlaceOrder.from_delivery,
         partition=order_id_of,
@@ -96,7 +96,7 @@ async def test_the_consumer_retries_until_the_store_opens() -> None:
 
 async def test_a_store_that_never_opens_raises_when_the_retry_budget_runs_out() -> None:
     opening, clock = Opening(failures=1000), ManualClock()
-    consumer = IdempotentConsumer(
+    consumer = build_consumer(
         name="place_order",
         parse=PlaceOrder.from_delivery,
         partition=order_id_of,

@@ -18,6 +18,7 @@ from shared.idempotency import (
     UnitOfWork,
 )
 from shared.stores.memory import MemoryStore
+from tests.support.consumers import build_consumer
 
 from .clock import ManualClock
 from .faulty_store import FaultyStore
@@ -91,7 +92,7 @@ class Bench:
             "hook": self.events.append,
             "random": lambda: 0.5,
         }
-        return IdempotentConsumer(**(parts | changes))
+        return build_consumer(**(parts | changes))
 
     async def total(self, account: str = "1") -> int:
         """Return the account's current total, or 0 if the account does not exist."""

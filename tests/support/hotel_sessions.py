@@ -3,15 +3,17 @@
 import asyncio
 import json
 from contextlib import AsyncExitStack, asynccontextmanager
-from dataclasses import replace
 
 import pytest
 from azure.servicebus import ServiceBusMessage
 
 from shared.idempotency import Create, Delivery, Rejected
+from shared.idempotency.identity.identification import partition_of
+from shared.operations.failed_messages.identification import key_of
 from shared.transports.cloud_events import deliveries_in
 from shared.transports.resubmission import as_first_sent
-from tests.support import previous_release
+from tests.support import one_list_worker
+from tests.support.consumers import changed_consumer
 from tests.support.hotel import booking
 from tests.support.waiting import eventually
 
@@ -40,10 +42,35 @@ async def settle_next(consumer, receiver):
             await receiver.complete_message(message)
 
 
+class OldConsumer:
+    """Runs a consumer's handler as a release that keeps one list for a partition."""
+
+    def __init__(self, consumer):
+        [handler] = consumer.handlers
+
+        async def in_order(message, work):
+            await one_list_worker.keep_in_line(consumer.name, work)
+            return await handler.function(message, work)
+
+        self.name = consumer.name
+        self._consumer = changed_consumer(consumer, handler=in_order, line=None)
+
+    async def consume_all(self, deliveries):
+        consumer = self._consumer
+        outcomes = await consumer.consume_all(deliveries)
+        for delivery, outcome in zip(deliveries, outcomes, strict=True):
+            partition = partition_of(consumer, delivery)
+            key = key_of(consumer, delivery).digest
+            await one_list_worker.record(self.name, consumer.store, partition, key, delivery, outcome, limit=100)
+        return outcomes
+
+
 @asynccontextmanager
 async def working(hotel, queue=QUEUE, *, sessions=("1",), is_old=False):
     """Settle the messages of these sessions."""
     consumer = hotel.services.consumers[queue].consumer
+    if is_old:
+        consumer = OldConsumer(consumer)
 
     async def work(receiver):
         while True:
@@ -54,9 +81,6 @@ async def working(hotel, queue=QUEUE, *, sessions=("1",), is_old=False):
         return counts["active"] == counts["locked"] == 0
 
     async with AsyncExitStack() as stack:
-        if is_old:
-            stack.enter_context(previous_release.running())
-            consumer = replace(consumer, line=previous_release.PreviousLine(100))
         bus = hotel.services.service_bus()
         receivers = [await stack.enter_async_context(bus.get_queue_receiver(queue, session_id=id)) for id in sessions]
         tasks = [asyncio.create_task(work(receiver)) for receiver in receivers]

@@ -13,6 +13,7 @@ from shared.transports.http import HttpConsumer
 from shared.transports.parking import ParkedEvent
 from shared.transports.webhooks import WebhookConsumer
 from tests.support.clock import ManualClock
+from tests.support.consumers import changed_consumer
 from tests.support.faulty_store import FaultyStore
 from tests.support.handlers import app
 
@@ -54,7 +55,7 @@ class Shop:
         """Send a request to the route that places orders. `changes` overrides fields of its `IdempotentConsumer`."""
         exposed = self._consumers["accept_order"]
         assert isinstance(exposed, HttpConsumer)
-        return await http.consume(replace(exposed, consumer=replace(exposed.consumer, **changes)), request)
+        return await http.consume(replace(exposed, consumer=changed_consumer(exposed.consumer, **changes)), request)
 
     async def tell(self, request: func.HttpRequest) -> func.HttpResponse:
         """Send a request to the shipment webhook."""

@@ -7,7 +7,6 @@ import azure.functions as func
 from shared.idempotency import (
     Delivery,
     DeliveryEnded,
-    IdempotentConsumer,
     InboxMarker,
     Processed,
     RetentionWindow,
@@ -18,6 +17,7 @@ from shared.stores.memory import MemoryStore
 from shared.transports import webhooks
 from shared.transports.cloud_events import deliveries_in
 from tests.support.clock import ManualClock
+from tests.support.consumers import build_consumer
 
 STRUCTURED = "application/cloudevents+json"
 
@@ -43,7 +43,7 @@ class Receiver:
         self.store = MemoryStore("p", hook=self.events.append)
         parts = {"name": "c", "parse": lambda d: d, "partition": lambda _: "p", "handler": handler, "store": self.store}
         parts |= {"placement": InboxMarker(RetentionWindow(86_400)), "hook": self.events.append, "clock": ManualClock()}
-        self.consumer = IdempotentConsumer(**parts | options)
+        self.consumer = build_consumer(**parts | options)
 
     @property
     def store_calls(self):

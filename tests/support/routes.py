@@ -6,6 +6,7 @@ Each route can `send` as a producer does, and `drain` what a command has resubmi
 import asyncio
 import json
 from contextlib import suppress
+from unittest.mock import AsyncMock
 
 import azure.functions as func
 from azure.eventhub.aio import EventHubConsumerClient
@@ -68,11 +69,9 @@ class Queue(Route):
 
     async def process(self, message):
         """Return the reason for which the message is dead-lettered, if it is."""
-        try:
-            await service_bus.consume(self.hotel.services.consumers[self.name], message)
-        except service_bus.MessageRejected as rejection:
-            return str(rejection).partition(":")[0]
-        return None
+        settlement = AsyncMock()
+        await service_bus.consume(self.hotel.services.consumers[self.name], message, settlement)
+        return settlement.dead_letter.call_args.args[1] if settlement.dead_letter.called else None
 
 
 class Session(Queue):

@@ -15,10 +15,11 @@ from opentelemetry.sdk.metrics.export import (
 from opentelemetry.sdk.trace import TracerProvider
 from opentelemetry.sdk.trace.export import BatchSpanProcessor, SpanExporter
 
-from shared.idempotency import Duplicate, IdempotentConsumer, InboxMarker, Processed, RetentionWindow
+from shared.idempotency import Duplicate, InboxMarker, Processed, RetentionWindow
 from shared.stores.memory import MemoryStore
 from shared.telemetry import Telemetry
 from tests.support import examples
+from tests.support.consumers import build_consumer
 from tests.support.handlers import PlaceOrder, order_id_of, place_order
 from tests.support.listening import Listener, everything
 
@@ -60,7 +61,7 @@ class UnreachableMetrics(MetricExporter):
 
 async def consumed_twice(telemetry: Telemetry) -> list[type]:
     """Consume the same message twice and return the types of the two outcomes."""
-    consumer = IdempotentConsumer(
+    consumer = build_consumer(
         name="place_order",
         parse=PlaceOrder.from_delivery,
         partition=order_id_of,

@@ -154,9 +154,7 @@ def test_metric_attribute_values_match_the_reference() -> None:
     assert values["refusal"] == {refusal.value for refusal in SendRefusal}
     assert values["sentBy"] == {"feed", "sweep", "consumer"}
     assert values["fault"] == {fault_in(held(others_got_through=others)) for others in (False, True)}
-    assert values["operation"] == {
-        *("read", "read_many", "find", "bookmark", "commit", "unsent", "claimedUntil", "lowest", "highest", "having")
-    }
+    assert values["operation"] == {*("read", "read_many", "find", "bookmark", "commit", "unsent", "claimedUntil")}
     assert values["settlement"] == {"complete", "dead_letter", "abandon", "renew_session"}
     assert values["thoseBehind"] == {those_behind(line_broken(stopped=stopped)) for stopped in (True, False)}
     assert values["how"] == {"performed", "found"}

@@ -16,7 +16,6 @@ from shared.idempotency import (
     Delivery,
     Effect,
     Holding,
-    IdempotentConsumer,
     InboxMarker,
     NotPerformed,
     Occurrence,
@@ -31,6 +30,7 @@ from shared.stores.memory import MemoryStore
 from shared.telemetry import tracebacks
 from shared.testing.fakes import sandbox
 from tests.app.once.triggers import TRIGGERS
+from tests.support.consumers import build_consumer
 from tests.support.listening import Listener, retrying
 
 from .failing_apps import CASES, KINDS, MARK, Bug, consumer, fail, fail_async, fails_in_thread, harness_for, protected
@@ -202,7 +202,7 @@ async def test_an_event_that_is_rejected_after_its_only_try_has_its_exception_sh
         if message != b"good":
             raise ValueError(message.decode())
 
-    hub = IdempotentConsumer(
+    hub = build_consumer(
         name="in",
         store=MemoryStore(partition_property="p"),
         parse=lambda delivery: delivery.body,

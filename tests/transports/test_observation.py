@@ -13,7 +13,6 @@ import pytest
 from shared.idempotency import (
     Delivery,
     Event,
-    IdempotentConsumer,
     InboxMarker,
     Parked,
     Reason,
@@ -30,6 +29,7 @@ from shared.transports import event_hubs, service_bus
 from shared.transports.parking import ParkedEvent
 from tests.support import examples
 from tests.support.clock import ManualClock
+from tests.support.consumers import build_consumer
 from tests.support.event_batches import HUB, Sent, batch, context, movement
 from tests.support.handlers import PlaceOrder, StockMovement, order_id_of, place_order, record_movement, sku_of
 from tests.support.listening import unsent_members
@@ -79,7 +79,7 @@ class Lot:
 
 
 def stream(recorder: Recorder, lot: Lot) -> event_hubs.StreamConsumer[Any]:
-    consumer = IdempotentConsumer(
+    consumer = build_consumer(
         name="record_movement",
         parse=StockMovement.from_delivery,
         partition=sku_of,
@@ -118,7 +118,7 @@ async def test_relay_events_are_reported_inside_the_observation() -> None:
 
 async def test_a_failed_settlement_is_reported_inside_the_observation() -> None:
     recorder = Recorder()
-    consumer = IdempotentConsumer(
+    consumer = build_consumer(
         name="place_order",
         parse=PlaceOrder.from_delivery,
         partition=order_id_of,

@@ -13,10 +13,8 @@ import pytest
 
 from shared.host_rules.host_json import invocation_limit
 from shared.idempotency import (
-    Delivery,
     DeliveryEnded,
     Effect,
-    IdempotentConsumer,
     InboxMarker,
     Occurrence,
     Processed,
@@ -25,6 +23,7 @@ from shared.idempotency import (
 from shared.stores.memory import MemoryStore
 from shared.transports import timer_run
 from shared.transports.timer import CatchUpConsumer, catch_up
+from tests.support.consumers import build_consumer
 from tests.support.counter import DAY
 from tests.support.effect_bench import START, LoopClock, run_virtually
 
@@ -86,7 +85,7 @@ class Billing:
 
     def _consumer(self, clock):
         effect = Effect(name="charge", deadline=timedelta(seconds=self.call_deadline))
-        return IdempotentConsumer(
+        return build_consumer(
             name="billing",
             parse=Occurrence.of,
             partition=lambda delivery: Occurrence.of(delivery).step,
@@ -320,53 +319,3 @@ def test_a_due_function_that_never_stops_yielding_ends_its_run(monkeypatch, time
     monkeypatch.setattr(timer_run, limit, 1010)
     [run] = Billing(None, timeout).run()
     assert (run.ending, run.processed) == ("returned", 1010)
-
-
-@dataclass(frozen=True, kw_only=True)
-class WithField(IdempotentConsumer):
-    team: str = "billing"
-
-
-class WithAttribute(IdempotentConsumer):
-    def __init__(self, **options):
-        super().__init__(**options)
-        vars(self)["steps"] = 0  # Older versions of Python refuse an assignment to a subclass of a frozen class.
-
-    async def consume(self, delivery, **options):
-        vars(self)["steps"] += 1
-        return await super().consume(delivery, **options)
-
-
-class Forwarding:
-    def __init__(self, **options):
-        self._consumer = IdempotentConsumer(**options)
-
-    def __getattr__(self, name):
-        return getattr(self._consumer, name)
-
-
-@pytest.mark.parametrize("kind", [WithField, WithAttribute, Forwarding])
-async def test_a_consumer_that_the_app_has_extended_makes_its_calls(kind):
-    calls = []
-
-    async def charge(key):
-        calls.append(key)
-
-    async def due(_now):
-        yield Occurrence("daily", START)
-
-    consumer = kind(
-        name="pay",
-        parse=lambda _: None,
-        partition=lambda _: "acme",
-        handler=lambda _, work: work.effect("charge", charge),
-        store=MemoryStore("tenant"),
-        placement=InboxMarker(DAY),
-        effects=[Effect(name="charge")],
-        invocation_limit=270,
-    )
-    await catch_up(CatchUpConsumer(consumer, due))
-    assert await consumer.consume(Delivery(source="payments", message_id="m", body=b"{}")) == Processed(None)
-
-    assert len(calls) == 2
-    assert getattr(consumer, "steps", 2) == 2

@@ -7,6 +7,7 @@ from typing import Any
 from ..config import ConsumerConfig
 from ..documents.reads import ReadSet
 from ..effects.claiming import Claiming
+from ..handler import Handler
 from ..identity.identified_message import IdentifiedMessage
 from ..storage.store import Document
 from .conflicts import DocumentConflict
@@ -26,9 +27,9 @@ class PendingMessage:
     state: DeliveryState
     identified: IdentifiedMessage
     config: ConsumerConfig[Any]
-    """The consumer, with the functions and options of this message's handler."""
+    handler: Handler[Any]
     claim: Claiming[Any] | None = None
-    """Set if the consumer has effects, or an earlier version of the app left a claim. Such a message commits alone."""
+    """Set if the handler has effects, or an earlier version of the app left a claim. Such a message commits alone."""
     stage: Stage = Stage.READY
     bookmark: str | None = None
     """The session token with which reads see the write that the message's last commit conflicted with."""

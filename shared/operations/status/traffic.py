@@ -11,7 +11,6 @@ from datetime import datetime, timedelta
 from azure.servicebus import ServiceBusReceivedMessage
 
 from ...app import Service
-from ...idempotency import IdempotentConsumer
 from ..environment.services import Services
 from ..environment.sources import Kind, Source, connected, consumer_sources, once_sources
 from ..errors import Gaps, InvalidRequest, gather
@@ -53,7 +52,7 @@ async def traffic(services: Services, now: datetime, gaps: Gaps) -> list[Traffic
     containers = {
         name: services.runtime.container_of(each)
         for name, each in services.consumers.items()
-        if isinstance(each.consumer, IdempotentConsumer)
+        if not each.consumer.latest_state
     }
     containers |= {name: each.declaration.container.name for name, each in services.once_functions.items()}
     markers: dict[str | None, Sequence[tuple[str, datetime]]] = {}

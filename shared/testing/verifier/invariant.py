@@ -15,6 +15,7 @@ from ..report import Violation
 from .execution import Job
 
 type Invariant = Callable[[Run], object]
+"""A function or coroutine function that checks a `Run`. Pass it to `verify` as `invariant=`."""
 HEADLINE = "The invariant does not hold."
 
 

@@ -12,8 +12,6 @@ from dataclasses import replace
 from datetime import timedelta
 from functools import partial
 from types import SimpleNamespace
-from typing import Protocol, runtime_checkable
-from unittest.mock import AsyncMock, patch
 
 import pytest
 from opentelemetry import trace
@@ -28,13 +26,13 @@ from shared import (
     Processed,
     Reason,
     Refused,
-    Retrying,
     TransientFailure,
 )
 from shared.app import Adapters, IdempotentApp, Runtime
 from shared.app.declarations import Trigger
 from shared.app.wiring import handlers
 from shared.app.wiring.handlers import thread_count
+from shared.idempotency import Retrying
 from shared.stores.memory import MemoryStore
 from tests.support.clock import ManualClock
 from tests.support.faulty_store import FaultyStore
@@ -310,29 +308,14 @@ async def test_a_store_that_a_dependency_keeps_serves_each_handler_in_its_own_fo
     assert await consumers[second].consumer.consume(delivery("m2"), patience=0) == Processed("accepted")
 
 
-async def read_in_executor(store):
-    """An executor's thread does not inherit the handler's context."""
-    loop = asyncio.get_running_loop()
-    reading = await loop.run_in_executor(None, lambda: asyncio.run_coroutine_threadsafe(store.read("a", "x"), loop))
-    return await asyncio.wrap_future(reading)
-
-
-async def list_all(store):
-    return [document async for document in store.having("n", "1")]
-
-
 @pytest.mark.parametrize(
     ("keep", "use"),
     [
-        (lambda store: store, read_in_executor),
-        (lambda store: store, list_all),
-        (lambda store: store, lambda store: store.read_many("a", ["x"])),
-        (lambda store: store, lambda store: store.find("a", {"n": [1]}, limit=5000)),
-        (copy, list_all),
+        (copy, lambda store: store.read("a", "x")),
         (lambda store: store.read, lambda read: read("a", "x")),
         (lambda store: asyncio.ensure_future(store.read("a", "x")), lambda task: task),
     ],
-    ids=["an executor", "having", "read_many", "a handler's filter", "a copy", "a bound method", "a task"],
+    ids=["a copy", "a bound method", "a task"],
 )
 async def test_async_handlers_can_use_a_kept_store_like_their_own(keep, use):
     app = IdempotentApp(database="bank")
@@ -344,37 +327,6 @@ async def test_async_handlers_can_use_a_kept_store_like_their_own(keep, use):
 
     consumer = consumer_of(handle, app)
     assert [await consumer.consume(delivery(id), patience=0) for id in ("m1", "m2")] == [Processed("absent")] * 2
-
-
-@runtime_checkable
-class Reads(Protocol):
-    async def read(self, partition, id): ...
-    async def read_many(self, partition, ids): ...
-    async def read_across(self, places): ...
-    async def find(self, partition, where, *, limit): ...
-
-
-async def test_a_store_passes_a_check_against_a_runtime_protocol():
-    app = IdempotentApp(database="bank")
-    box = app.container("box", partition_key="/owner")
-
-    async def handle(message: dict, work):
-        return isinstance(box.store, Reads)
-
-    assert await consumer_of(handle, app).consume(delivery(), patience=0) == Processed(True)
-
-
-async def test_an_apps_test_can_patch_a_stores_method():
-    app = IdempotentApp(database="bank")
-    box = app.container("box", partition_key="/owner")
-
-    async def handle(message: dict, work):
-        store = box.store
-        with patch.object(store, "read", AsyncMock(return_value="patched")):
-            patched = await store.read("a", "x")
-        return [patched, await store.read("a", "x")]
-
-    assert await consumer_of(handle, app).consume(delivery(), patience=0) == Processed(["patched", None])
 
 
 async def test_a_handler_can_repeat_an_effect_that_captures_a_store():

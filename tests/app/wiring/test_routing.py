@@ -26,6 +26,7 @@ from shared.idempotency import (
     DeliveryEnded,
     Duplicate,
     Effect,
+    Handler,
     Header,
     Ignored,
     Processed,
@@ -39,7 +40,7 @@ from shared.idempotency import (
 )
 from shared.idempotency.diagnostics.mistakes import warn_once
 from shared.idempotency.identity.identification import partition_of
-from shared.idempotency.routing import Route, Routing
+from shared.idempotency.routing import Routing
 from shared.operations.errors import InvalidRequest
 from shared.operations.failed_messages.identification import deliveries_of, key_of
 from shared.operations.failed_messages.prediction import Advice, predict, read_only
@@ -248,9 +249,8 @@ async def test_a_copy_is_not_applied_again_after_its_base64_text_was_added_to_th
 
 
 def test_a_handler_without_a_subject_keeps_a_type_in_base64():
-    default = Route(())
-    routing = Routing([Route(["Deposited"]), default], subject_from=TYPE)
-    assert routing.route(delivery("1", None, properties={"type": DEPOSITED_IN_BASE64})) is default
+    routing = Routing([["Deposited"], []], subject_from=TYPE)
+    assert routing.route(delivery("1", None, properties={"type": DEPOSITED_IN_BASE64})) == 1
 
 
 async def test_a_binary_type_is_not_decoded_for_the_partition():
@@ -792,3 +792,18 @@ async def test_an_app_that_is_not_strict_gets_a_warning_and_the_more_specific_ro
     with pytest.warns(LikelyMistakeWarning, match="first match"):
         response = await Harness(app).request("POST", "accounts/fees", BODY)
     assert response.body == b'"fees"'
+
+
+def test_a_further_handler_of_a_source_does_not_rebuild_the_others(monkeypatch):
+    built = []
+    monkeypatch.setattr(Handler, "check", lambda handler, _consumer: built.append(handler))
+    app = IdempotentApp(database="bank")
+    accounts = app.container("accounts", partition_key="/accountId")
+
+    for number in range(30):
+
+        async def handle(event: dict, work): ...
+
+        app.on_queue("events", subject=f"Type{number}", container=accounts, partition="accountId")(handle)
+
+    assert len(set(map(id, built))) == 30

@@ -55,9 +55,8 @@ async def test_an_open_harness_hides_the_running_app_and_the_environment(app, ur
     await start(app)
     with Harness(app, settings={"MailUrl": "fake"}):
         assert url.value == "fake"
-    with Harness(IdempotentApp()), pytest.raises(LookupError, match="Pass settings=") as raised:
+    with Harness(IdempotentApp()), pytest.raises(TransientFailure, match="Pass settings="):
         _ = url.value
-    assert isinstance(raised.value, TransientFailure)
     assert url.value == "real"
 
 

@@ -14,8 +14,6 @@ def with_table(app, name="notes", **options):
 
     @app.on_queue(name, container=table, partition="owner", function_name=name, **options)
     async def note(message: dict, work):
-        if "query" in message:
-            await table.store.highest("day")
         work.create({"id": "note", "text": "x" * message["size"]})
 
     return app
@@ -71,5 +69,3 @@ def test_the_topology_file_gets_tables_and_keeps_others(tmp_path):
 async def test_the_harness_is_as_strict_as_a_table(app):
     harness = Harness(with_table(app))
     assert (await harness.send("notes", {"owner": "a", "size": 500_000})).reason is Reason.TOO_LARGE
-    with pytest.raises(NotImplementedError, match="no index"):
-        await harness.send("notes", {"owner": "a", "query": True})

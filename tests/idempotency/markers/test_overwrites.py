@@ -3,8 +3,9 @@
 import pytest
 
 from shared.app import IdempotentApp
-from shared.idempotency import Duplicate, EntityAsMarker, LatestStateConsumer, Processed, State
+from shared.idempotency import Duplicate, EntityAsMarker, Processed, State
 from shared.testing import Harness
+from tests.support.consumers import latest_state_consumer
 from tests.support.counter import Bench, delivery, kinds, many, parse
 
 
@@ -64,7 +65,7 @@ async def test_only_a_store_with_entity_markers_is_read(entity_markers, calls):
 async def test_a_latest_state_keeps_the_marker_of_the_entity_that_it_overwrites():
     bench = Bench(EntityAsMarker(lambda _: "e"), overwrite)
     await bench.consumer().consume(delivery({"version": 1}))
-    latest = LatestStateConsumer(
+    latest = latest_state_consumer(
         name="latest",
         parse=parse,
         partition=lambda _: "1",

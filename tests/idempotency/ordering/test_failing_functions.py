@@ -8,7 +8,7 @@ import pytest
 
 from shared.idempotency import BodyField, Holding, Line, Malformed, Refused, TransientFailure
 from shared.idempotency.ordering.missing import naming
-from shared.idempotency.routing import Route, Routing
+from shared.idempotency.routing import Routing
 from shared.operations.failed_messages.identification import key_of
 from tests.support.counter import Bench, delivery
 
@@ -60,30 +60,30 @@ async def test_a_gap_from_a_database_outage_is_written_although_the_next_partiti
         await send(consumer, message("1", LAST), patience=0)
 
     bench.store.on_commit = []
-    consumer.partition.fail(2, error)
+    consumer.handlers[0].partition.fail(2, error)
     assert await send(consumer, message("2")) == "Blocked"
 
 
 @pytest.mark.parametrize(("calls", "after"), [(2, 0), (inf, 1)], ids=["after the run", "before the run"])
 async def test_a_last_delivery_leaves_a_gap_if_its_partition_is_read_once(calls, after):
     consumer = steps(partition=Flaky())
-    consumer.partition.fail(calls, TransientFailure, after=after)
+    consumer.handlers[0].partition.fail(calls, TransientFailure, after=after)
     assert await send(consumer, message("1", LAST), patience=0) == "Failed"
 
-    consumer.partition.fail(0)
+    consumer.handlers[0].partition.fail(0)
     assert await send(consumer, message("2")) == "Blocked"
 
 
 @pytest.mark.parametrize("error", [TransientFailure, ConnectionError, TimeoutError])
 async def test_an_invalid_message_is_redelivered_until_its_partition_can_be_read(error):
     consumer = steps(partition=Flaky())
-    consumer.partition.fail(inf, error)
+    consumer.handlers[0].partition.fail(inf, error)
     with pytest.raises(TransientFailure, match="cannot be recorded") as raised:
         await send(consumer, message(None))
     assert sum(consumer.clock.slept) > 20
     assert "secret" not in str(raised.value)
 
-    consumer.partition.fail(3, error)
+    consumer.handlers[0].partition.fail(3, error)
     assert await send(consumer, message(None, attempt=2)) == "NoStableKey"
     assert await send(consumer, message("2")) == "Blocked"
 
@@ -99,7 +99,7 @@ async def test_an_invalid_message_is_redelivered_until_its_partition_can_be_read
 )
 async def test_a_partition_that_stays_unreadable_does_not_prevent_a_rejection(error, rejected, reason):
     consumer = steps(partition=Flaky(), holding=Holding(longest=timedelta(seconds=1)))
-    consumer.partition.fail(inf, error)
+    consumer.handlers[0].partition.fail(inf, error)
     assert await send(consumer, rejected) == reason
 
 
@@ -116,7 +116,7 @@ async def test_a_gap_is_recorded_where_the_handler_ran_and_not_in_a_guessed_part
 
 async def test_an_ignored_message_fills_no_gap_although_its_type_could_not_be_read_at_first():
     type_of = Flaky(BodyField("type"))
-    consumer = steps(routing=Routing([Route({"step"})], subject_from=type_of, ignore=["note"]))
+    consumer = steps(routing=Routing([{"step"}], subject_from=type_of, ignore=["note"]))
     assert await send(consumer, message("shared", type="step", amount=0)) == "Refused"
 
     type_of.fail(1)
@@ -126,10 +126,10 @@ async def test_an_ignored_message_fills_no_gap_although_its_type_could_not_be_re
 
 async def test_a_successor_with_the_same_id_fills_no_gap_if_its_identity_can_be_read_only_once():
     consumer = steps(identity=Flaky(BodyField("step")), valid_fields=lambda delivery: delivery)
-    consumer.identity.fail(1, Malformed)
+    consumer.handlers[0].identity.fail(1, Malformed)
     assert await send(consumer, message("shared", step="pick")) == "Malformed"
 
-    consumer.identity.fail(inf, after=1)
+    consumer.handlers[0].identity.fail(inf, after=1)
     assert await send(consumer, message("shared", step="pack")) == "Blocked"
 
 
@@ -137,10 +137,10 @@ async def test_a_copy_without_an_id_that_failed_unidentified_fills_its_gap_as_a_
     consumer = steps(identity=Flaky(BodyField("step")))
     pick = message(None, LAST, step="pick")
     await send(consumer, pick)
-    consumer.identity.fail(inf)
+    consumer.handlers[0].identity.fail(inf)
     assert await send(consumer, pick) == "Failed"
 
-    consumer.identity.fail(0)
+    consumer.handlers[0].identity.fail(0)
     resubmitted = replace(pick, message_id="copy", properties=naming(key_of(consumer, pick).digest, pick))
     assert await send(consumer, resubmitted) == "Duplicate"
     assert await send(consumer, message(None, step="pack")) == "Processed"

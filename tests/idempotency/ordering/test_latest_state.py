@@ -11,9 +11,10 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from shared.idempotency import (
+    Conflict,
     Create,
     Delivery,
-    LatestStateConsumer,
+    IdempotentConsumer,
     Malformed,
     Processed,
     Reason,
@@ -25,6 +26,7 @@ from shared.idempotency import (
 from shared.stores.memory import MemoryStore
 from tests.simulation.database import without_waiting
 from tests.support.clock import ManualClock
+from tests.support.consumers import latest_state_consumer
 from tests.support.counter import kinds
 from tests.support.faulty_store import FaultyStore
 from tests.support.time_zones import INDIA, in_time_zone
@@ -44,14 +46,14 @@ class Shop:
         self.memory = MemoryStore(partition_property="sku", clock=self.clock)
         self.store = FaultyStore(self.memory)
 
-    def worker(self) -> LatestStateConsumer[dict[str, Any]]:
+    def worker(self) -> IdempotentConsumer[dict[str, Any]]:
         def parse(delivery: Delivery) -> dict[str, Any]:
             try:
                 return dict(json.loads(delivery.body))
             except ValueError:
                 raise Malformed("no JSON") from None
 
-        return LatestStateConsumer(
+        return latest_state_consumer(
             name="price_changed",
             parse=parse,
             partition=lambda delivery: delivery.partition_key,
@@ -152,9 +154,41 @@ def test_the_newest_of_all_stays(batches: list[list[tuple[str, int]]]) -> None:
         for sku, version in batch:
             highest[sku] = max(highest.get(sku, 0), version)
 
-        async def run(worker: LatestStateConsumer[Any] = workers[turn % 2], batch: Any = batch) -> None:
+        async def run(worker: IdempotentConsumer[Any] = workers[turn % 2], batch: Any = batch) -> None:
             await worker.consume_all([price(version, sku=sku) for sku, version in batch])
 
         asyncio.run(run())
     for sku, version in highest.items():
         assert without_waiting(shop.price(sku)) == f"{version}.00"
+
+
+class UniqueKeyStore(FaultyStore):
+    """Refuses every write while `is_taken`, as if another document had its unique value."""
+
+    is_taken = False
+    refused = 0
+
+    async def commit(self, partition, operations):
+        if self.is_taken:
+            self.refused += 1
+            assert self.refused < 50, "The write is repeated without a limit."
+            raise Conflict("The unique key is taken.", index=0)
+        return await super().commit(partition, operations)
+
+
+@pytest.mark.parametrize("exists", [False, True], ids=["create", "update"])
+async def test_a_state_that_violates_a_unique_key_is_rejected(exists):
+    def state(version):
+        return Delivery(
+            source="prices", message_id=None, partition_key="a", body=b'{"price": 3, "version": %d}' % version
+        )
+
+    shop = Shop()
+    shop.store = UniqueKeyStore(shop.memory)
+    worker = shop.worker()
+    if exists:
+        await worker.consume(state(1))
+
+    shop.store.is_taken = True
+    outcome = await worker.consume(state(2))
+    assert (outcome.reason, shop.store.refused) == (Reason.ALREADY_EXISTS, 7)

@@ -15,6 +15,7 @@ from shared.idempotency import IdempotentConsumer, InboxMarker
 from shared.idempotency.retries.policy import QueueLimits
 from shared.stores.memory import MemoryStore
 from shared.transports import service_bus
+from tests.support.consumers import build_consumer
 from tests.support.counter import DAY, parse
 from tests.support.effect_bench import START, LoopClock
 
@@ -54,7 +55,7 @@ def consumer_of(handler, **changes: Any) -> IdempotentConsumer:
         "clock": LoopClock(),
         "random": random.Random(1).random,  # noqa: S311
     }
-    return IdempotentConsumer(**(parts | changes))
+    return build_consumer(**(parts | changes))
 
 
 @dataclass

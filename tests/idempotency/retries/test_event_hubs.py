@@ -11,14 +11,16 @@ from unittest.mock import Mock
 import pytest
 
 from shared.idempotency import DeliveryEnded, Effect, Held, Holding, NotPerformed, Retrying, TransientFailure, Versions
-from shared.idempotency.ordering.latest_state import LatestStateConsumer, State
+from shared.idempotency.ordering.latest_state import State
 from shared.idempotency.retries import history
 from shared.idempotency.retries.failure_records import first_failure
 from shared.idempotency.storage.partition_key import PartitionKey
 from shared.stores.memory import MemoryStore
+from tests.support.consumers import latest_state_consumer
 from tests.support.counter import delivery, parse
 from tests.support.effect_bench import START, LoopClock, virtual_time
 from tests.support.faulty_store import FaultyStore
+from tests.support.memory_queries import documents_with
 
 from .broker import consumer_of, handler_raising, now
 from .hub import Hub
@@ -49,7 +51,7 @@ class Stream(Hub):
 
     async def applied(self):
         """Return the committed events, in the order of their commits within each key."""
-        return [n async for log in self.memory.having("id", "log") for n in log.body["events"]]
+        return [n for log in documents_with(self.memory, "id", "log") for n in log.body["events"]]
 
     async def learn(self, error=KeyError):
         """Have one event parked for an exception, and forget the counts."""
@@ -364,7 +366,7 @@ async def test_a_latest_state_consumer_parks_a_known_fault_without_a_pause():
         return State({"id": "price", "share": 1 / (message["n"] % 5)}, message["n"])
 
     store, clock = MemoryStore("key"), LoopClock()
-    consumer = LatestStateConsumer(
+    consumer = latest_state_consumer(
         name="prices", parse=parse, partition=lambda event: "1", state=state, store=store, clock=clock, stream=True
     )
     hub = Hub(lambda: consumer)
@@ -409,7 +411,7 @@ async def test_longest_holds_across_restarts_with_any_partition_key(definition):
         raise RuntimeError
 
     def consumer():
-        return LatestStateConsumer(
+        return latest_state_consumer(
             name="prices",
             parse=parse,
             partition=lambda event: partition,

@@ -19,9 +19,10 @@ from shared.idempotency import (
 )
 from shared.idempotency.diagnostics.mistakes import warn_once
 from shared.idempotency.errors import Released
-from shared.idempotency.ordering.latest_state import LatestStateConsumer, State
+from shared.idempotency.ordering.latest_state import State
 from shared.idempotency.retries import loop
 from shared.stores.memory import MemoryStore
+from tests.support.consumers import latest_state_consumer
 from tests.support.counter import delivery, parse
 from tests.support.effect_bench import LoopClock, virtual_time
 from tests.support.faulty_store import FaultyStore
@@ -473,7 +474,7 @@ async def test_a_latest_state_consumer_releases_a_failing_message():
         return State({"id": "price", "share": 1 / (message["n"] >= 20 or now() > 30)}, message["n"])
 
     store, clock = MemoryStore("key"), LoopClock()
-    consumer = LatestStateConsumer(
+    consumer = latest_state_consumer(
         name="prices", parse=parse, partition=own_partition, state=state, store=store, clock=clock
     )
     queue = Queue(limits(), consumer)

@@ -15,6 +15,7 @@ from shared.idempotency.outbox.stored_messages import Unsent
 from shared.operations.failed_messages.causes import cause_of
 from shared.operations.history.timeline import Event, in_causal_order
 from shared.parking.reading import ParkedRows
+from tests.support.consumers import changed_consumer
 from tests.support.hotel import booking
 from tests.support.hotel_failures import leases_ended, reject  # noqa: F401
 from tests.support.terminal import WHY
@@ -52,7 +53,7 @@ def charging(hotel, then):
             return then()
 
     declared = hotel.services.consumers["bookings"]
-    consumer = replace(declared.consumer, handler=handler, effects=[Effect(name="charge")])
+    consumer = changed_consumer(declared.consumer, handler=handler, effects=[Effect(name="charge")])
     hotel.services.consumers = {**hotel.services.consumers, "bookings": replace(declared, consumer=consumer)}
 
 

@@ -29,6 +29,7 @@ from shared.operations.replay.report import Report
 from shared.stores.memory import MemoryStore
 from shared.transports.resubmission import CONSUMER
 from tests.support.clock import ManualClock
+from tests.support.consumers import build_consumer, changed_consumer
 from tests.support.faulty_store import FaultyStore
 from tests.support.hotel import app
 
@@ -55,7 +56,7 @@ class Shop:
         async def handle(message: Any, work: Any) -> None:
             work.create({"id": f"d{message}"})
 
-        return IdempotentConsumer(
+        return build_consumer(
             name="keep",
             parse=parse,
             partition=lambda _: "1",
@@ -94,9 +95,7 @@ async def test_missing_messages_are_processed_and_the_others_are_counted(shop: S
 
 async def test_an_event_that_only_waited_is_not_listed_as_failed(shop: Shop) -> None:
     shop.write("a.jsonl", ("1", {"shelf": "a"}), ("2", {}), ("3", {"shelf": "b"}))
-    consumer = dataclasses.replace(
-        shop.consumer(), stream=True, partition=lambda event: json.loads(event.body)["shelf"]
-    )
+    consumer = changed_consumer(shop.consumer(), stream=True, partition=lambda event: json.loads(event.body)["shelf"])
     replay = Replay(consumer, lambda _: LineReader("hub", 2**20), Journal(None, "keep", dry_run=False))
 
     with pytest.raises(Stopped):
@@ -182,7 +181,7 @@ async def test_a_rehearsal_reads_only_the_markers_of_old_messages(shop: Shop, at
     link = {CONSUMER: "another"}
     (shop.folder / "b.jsonl").write_text(json.dumps({"messageId": "3", "body": 3, "properties": link}))
     placement = EntityAsMarker(lambda delivery: f"d{delivery.message_id}", retention=RetentionWindow(86_400))
-    consumer = dataclasses.replace(shop.consumer(), placement=placement)
+    consumer = changed_consumer(shop.consumer(), placement=placement)
     replay = Replay(consumer, lambda _: LineReader("hub", 2**20), Journal(None, "keep", dry_run=False))
 
     files = files_at(shop.folder)

@@ -6,6 +6,7 @@ from datetime import timedelta
 import pytest
 
 from shared.idempotency import Holding, TransientFailure, Versions
+from tests.support.consumers import changed_consumer
 
 from .test_live import APP, delivery, world  # noqa: F401
 
@@ -14,7 +15,7 @@ from .test_live import APP, delivery, world  # noqa: F401
 async def test_an_early_version_is_listed_with_the_smallest_and_largest_limit(world, longest, shown):  # noqa: F811
     consumers = world.services.consumers
     consumer = consumers["queue"].consumer
-    strict = replace(consumer, versions=Versions(lambda _: 2, entity=lambda _: "stay", strict=True))
+    strict = changed_consumer(consumer, versions=Versions(lambda _: 2, entity=lambda _: "stay", strict=True))
     with pytest.raises(TransientFailure) as early:
         await strict.consume(delivery("m"), patience=0)
     await world.send("queue")

@@ -3,7 +3,8 @@
 from dataclasses import replace
 
 from shared.app.wiring import runtime
-from shared.app.wiring.context import CurrentStore
+from shared.app.wiring.context import handler_scope
+from shared.app.wiring.reader import Reader
 from shared.idempotency.config import passed
 from shared.idempotency.markers.check import MarkerCheck, NoOutcome
 from shared.idempotency.markers.subjects import check_subject
@@ -30,13 +31,13 @@ def _a_copy_looks_like_an_outage(original, memory, state, record, known_call):
     original(memory, replace(state, partition=record), record, known_call)
 
 
-def _a_dependency_keeps_the_first_store(_, store, member):
-    return getattr(store._original, member)
+def _a_read_never_blocks(_, reader, read):
+    return read(handler_scope().stores[reader._name])
 
 
 def _fingerprints_hide_a_reused_id(_, check, message, marker):
     outcome = message.identified.judge(marker, passed(check._config))
-    check_subject(message.config, marker, message.identified.delivery, message.identified.type_digest)
+    check_subject(message.config, message.handler, message.identified, marker)
     return outcome or NoOutcome.NEW
 
 
@@ -54,7 +55,7 @@ PLANTED = [
     (_twins_share_their_crashes, crashes, "_name_of_runs", 126, "set aside as Failed"),
     (_copies_do_not_share_their_crashes, crashes, "_name_of_runs", 30, "crashed 7 times"),
     (_a_copy_looks_like_an_outage, History, "_note_failed_call", 75, "stalled"),
-    (_a_dependency_keeps_the_first_store, CurrentStore, "__getattr__", 5, "set aside as Refused"),
+    (_a_read_never_blocks, Reader, "_run", 5, "set aside as Refused"),
     (_fingerprints_hide_a_reused_id, MarkerCheck, "_outcome", 290, "stalled"),
     (_anything_overtakes_a_strict_version, Pipeline, "_may_be_overtaken", 351, "out of order"),
     (_partly_strict_counters_go_unnoticed, runtime, "warn_of_disagreeing_handlers", 18, "warnings"),

@@ -26,7 +26,7 @@ def test_the_handlers_of_a_consumer_do_not_disturb_each_other(seeds, expected):
     assert reached >= expected
 
 
-@pytest.mark.filterwarnings("ignore:coroutine 'HandlerStore.read' was never awaited")
+@pytest.mark.filterwarnings("ignore:coroutine '_read' was never awaited")
 @pytest.mark.parametrize(
     ("bug", "owner", "name", "seed", "violation"), PLANTED, ids=[each[0].__name__ for each in PLANTED]
 )

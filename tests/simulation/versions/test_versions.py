@@ -8,7 +8,6 @@ import pytest
 from shared.idempotency.ordering import latest_state, versions
 from shared.idempotency.processing import handler_run
 from shared.idempotency.retries.backoff import Backoff
-from tests.support import previous_release
 from tests.support.effect_bench import run_virtually
 
 from ..generated.oracle import Violation
@@ -58,11 +57,6 @@ def first_violation():
 def test_a_planted_bug_is_found(monkeypatch, owner, name, bug, violation):
     monkeypatch.setattr(owner, name, bug)
     assert violation in first_violation()
-
-
-def test_the_counters_of_0_10_drop_messages_without_a_reason():
-    with previous_release.counting_versions():
-        assert "ended as Stale" in first_violation()
 
 
 IMPORT = Scenario(

@@ -6,9 +6,11 @@ from contextlib import suppress
 from uuid import uuid4
 
 import pytest
-from idempotent_consumers import Create, Effect, OutboxMessage, Refused, TransientFailure
+from idempotent_consumers import Effect, OutboxMessage, Refused, TransientFailure
 from idempotent_consumers.testing import Request, verify
 
+from shared.app.wiring.context import handler_scope
+from shared.idempotency import Create
 from shared.idempotency.effects.steps import Steps
 
 from ..apps import TWO, add, bank, body, deposit, failure, queue_app, real_call
@@ -87,7 +89,11 @@ async def test_a_write_outside_the_unit_of_work_is_reported():
 
     @app.on_queue("in", **required_options)
     async def handler(message: dict, work):
-        await required_options["container"].store.commit("log", [Create(id := uuid4().hex, {"id": id})])
+        await (
+            handler_scope()
+            .stores[required_options["container"].name]
+            .commit("log", [Create(id := uuid4().hex, {"id": id})])
+        )
 
     assert "A document in accounts/log is unexpected" in await failure(app, ignore=["id"])
 

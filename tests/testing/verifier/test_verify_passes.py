@@ -6,19 +6,12 @@ from datetime import UTC, datetime, timedelta
 from uuid import uuid4
 
 import pytest
-from idempotent_consumers import (
-    AfterRejection,
-    DestinationKind,
-    Effect,
-    Occurrence,
-    Refused,
-    State,
-    TransientFailure,
-    Versions,
-)
+from idempotent_consumers import AfterRejection, Effect, Occurrence, Refused, State, TransientFailure, Versions
 from idempotent_consumers.app import Entity
 from idempotent_consumers.testing import Message, Request, Tick, verify
 from pydantic import BaseModel
+
+from shared.idempotency import DestinationKind
 
 from ..apps import add, bank, body, cloud_event, deposit, queue_app, real_call
 
