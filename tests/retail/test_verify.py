@@ -13,6 +13,28 @@ from tests.support.memory_queries import MemoryQueries
 RECEIPT = {"chargeId": "ch-1", "isTaken": True}
 
 
+class ScheduledQueries:
+    """Makes each query a step of `verify` that depends on every partition."""
+
+    async def lowest(self, container, field, **bounds):
+        return await self._step(container, lambda queries: queries.lowest(container, field, **bounds))
+
+    async def highest(self, container, field):
+        return await self._step(container, lambda queries: queries.highest(container, field))
+
+    async def having(self, container, field, value):
+        async def collect(queries):
+            return [document async for document in queries.having(container, field, value)]
+
+        for document in await self._step(container, collect):
+            yield document
+
+    async def _step(self, container, query):
+        store = handler_scope().stores[container.name]
+        queries = MemoryQueries(lambda _: store.memory)
+        return await store._call([None], lambda: query(queries), lambda: f"queries {container.name}")
+
+
 async def test_an_order_with_its_payment_notification_and_first_step():
     step = {"orderId": ORDER_ID, "step": "picked", "at": "2026-01-31T13:00:00Z"}
     messages = [
@@ -25,9 +47,10 @@ async def test_an_order_with_its_payment_notification_and_first_step():
 async def test_stock_movements_and_the_close_of_their_day():
     movements = [Message("stock-movements", movement_members(id), message_id=id, partition_key="sku-1") for id in "ab"]
     messages = [*movements, Tick("close_of_day", datetime(2026, 2, 1, 12, tzinfo=UTC))]
-    fakes = {queries: MemoryQueries(lambda name: handler_scope().stores[name].memory)}
     now = datetime(2026, 1, 31, 13, tzinfo=UTC)
-    assert (await verify(app, messages, dependencies=fakes, now=now, schedules=20)).schedules > 50
+    assert (
+        await verify(app, messages, dependencies={queries: ScheduledQueries()}, now=now, schedules=20)
+    ).schedules > 50
 
 
 async def test_a_late_movement_and_a_late_copy_count_once_in_the_stock_level():
