@@ -2,7 +2,6 @@
 
 import asyncio
 from contextlib import asynccontextmanager
-from dataclasses import replace
 
 import pytest
 from azure.servicebus import ServiceBusMessage
@@ -12,6 +11,7 @@ from shared.idempotency import Delivery, Effect, Processed, Reason, Refused, Uni
 from shared.operations.failed_messages import redelivery
 from shared.transports.parking import ParkedEvent, Position
 from tests.support.console import console  # noqa: F401
+from tests.support.consumers import changed_consumer
 from tests.support.hotel import Booking, booking
 from tests.support.hotel_sessions import settle_next
 from tests.support.terminal import WHY
@@ -51,7 +51,7 @@ async def copy_in_progress(hotel, consumer):
     async def book(message, work):
         await work.effect("charge", charge)
 
-    worker = replace(hotel.services.consumers[consumer].consumer, handler=book)
+    worker = changed_consumer(hotel.services.consumers[consumer].consumer, handler=book)
     copy = asyncio.create_task(worker.consume(delivery_to(consumer)))
     await has_begun.wait()
     try:

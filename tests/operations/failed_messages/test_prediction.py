@@ -22,6 +22,7 @@ from shared.operations.text import with_arguments
 from shared.stores.memory import MemoryStore
 from tests.support import examples, hotel
 from tests.support.clock import ManualClock
+from tests.support.consumers import build_consumer
 from tests.support.handlers import PlaceOrder, order_id_of, place_order
 
 KEPT = timedelta(days=28)
@@ -34,7 +35,7 @@ def clock() -> ManualClock:
 
 @pytest.fixture
 def consumer(clock: ManualClock) -> IdempotentConsumer[Any]:
-    return IdempotentConsumer(
+    return build_consumer(
         name="place_order",
         parse=PlaceOrder.from_delivery,
         partition=order_id_of,

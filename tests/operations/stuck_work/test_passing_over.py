@@ -88,7 +88,7 @@ class Session:
             return counts["active"] == counts["locked"] == 0
 
         routing = self.declared.consumer.routing
-        consumer = replace(self.declared.consumer, hook=hook, routing=routing if ignores else Routing(routing.routes))
+        consumer = replace(self.declared.consumer, hook=hook, routing=routing if ignores else Routing(routing.subjects))
         async with self.hotel.services.service_bus().get_queue_receiver(self.queue, session_id="a") as receiver:
             task = asyncio.create_task(_receive(replace(self.declared, consumer=consumer), receiver))
             try:

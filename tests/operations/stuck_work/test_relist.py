@@ -10,7 +10,6 @@ message ids, which are also the partition key values, are:
 """
 
 import json
-from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -19,6 +18,7 @@ import pytest_asyncio
 from local.cosmos.faults import Fault
 from shared.idempotency import Create, Delivery, Effect, Processed, Reason, Refused, StoredClaim
 from shared.operations.environment import cosmos_queries
+from tests.support.consumers import changed_consumer
 from tests.support.hotel import booking
 from tests.support.terminal import WHY
 
@@ -78,7 +78,7 @@ async def test_a_relisted_claim_equals_one_that_this_version_writes(hotel):
         return set(document.body), marker["schema"], marker["claim"] | {"until": None}, effects
 
     consumer = hotel.services.consumers["bookings"].consumer
-    consumer = replace(consumer, handler=handler, effects=[Effect(name="charge"), Effect(name="pickup")])
+    consumer = changed_consumer(consumer, handler=handler, effects=[Effect(name="charge"), Effect(name="pickup")])
     await consumer.consume(Delivery(source="bookings", message_id="charged", body=booking("new")))
     await hotel.cli.json("effects", "relist", *WHY)
     assert state(await stored(hotel, "charged")) == state(await hotel.rooms.read("new", CLAIMS["charged"]["id"]))

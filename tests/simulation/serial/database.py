@@ -79,6 +79,10 @@ class Connection:
         await self._travel()
         return bookmark
 
+    async def read_across(self, places):
+        found = {place: await self.read(*place) for place in places}
+        return {place: document for place, document in found.items() if document}
+
     async def commit(self, partition, operations):
         fault = await self._send("commit", _COMMIT_FAULTS)
         if fault == "lost request":

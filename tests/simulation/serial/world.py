@@ -7,13 +7,13 @@ from functools import partial
 from shared.idempotency import (
     Delivery,
     DeliveryEnded,
-    IdempotentConsumer,
     InboxMarker,
     Refused,
     RetentionWindow,
     Superseded,
     TransientFailure,
 )
+from tests.support.consumers import build_consumer
 from tests.support.effect_bench import LoopClock, ending
 
 from ..generated.oracle import Violation
@@ -101,7 +101,7 @@ class World:
         return invocation
 
     def _consumer(self, name, connection):
-        return IdempotentConsumer(
+        return build_consumer(
             name=name,
             parse=lambda delivery: delivery.message_id,
             partition=lambda _: PARTITION,
