@@ -32,4 +32,4 @@ jobs:
           .venv/bin/python -m local.demo.duplicate_check
           ! grep 'was unable to start' "$RUNNER_TEMP/func.log"
       - if: failure()
-        run: tail -n 200 "$RUNNER_TEMP"/*.log local/.run/*.log
+        run: tail -n 200 "$RUNNER_TEMP"/*.log .idempotent-consumers/*.log

@@ -1,6 +1,6 @@
 """Checks that function_app.py still has the parts of the shop that the demo uses, because its owner may remove them.
 
-topology.json keeps removed entities until it is pruned, and Core Tools may be the host, so the check imports the app.
+topology.json keeps removed entities until it is pruned, so the check imports the app.
 It does so in a child process, which keeps the app's logging and telemetry out of the demo.
 """
 
@@ -39,7 +39,7 @@ async def require_whole_shop(folder: Path = ROOT) -> None:
 
     if output:
         raise IncompleteShop(
-            "`make run` and `make send` need the whole shop, but function_app.py lacks:\n"
+            "`make run` needs the whole shop, but function_app.py lacks:\n"
             f"{output.decode()}"
             "Run your app with `idempotent-consumers dev`, and send it messages with\n"
             "`idempotent-consumers send`. See docs/sample.md."

@@ -1,6 +1,6 @@
 """The local stack: brokers, database, storage, payments and Functions host as child processes under one supervisor.
 
-Start reading at `supervisor.py`. `python -m local.stack` runs it for a person; tests and the demo use `Stack.running`.
+Start reading at `supervisor.py`. Tests and the demo use `Stack.running`, and `dev` starts the parts by itself.
 """
 
 from .channel import ControlFailed

@@ -16,10 +16,8 @@ async def output_of(
     folder: Path,
     seconds: float,
     environment: Mapping[str, str] | None = None,
-    *,
-    may_fail: bool = False,
 ) -> str:
-    """The command's standard output. Raises PartFailed if it times out or, unless it `may_fail`, if it fails."""
+    """The command's standard output. Raises PartFailed if it times out or fails."""
     pipe, nothing = asyncio.subprocess.PIPE, asyncio.subprocess.DEVNULL
     process = await asyncio.create_subprocess_exec(
         *command, cwd=folder, env=environment, stdin=nothing, stdout=pipe, stderr=pipe
@@ -32,6 +30,6 @@ async def output_of(
         if process.returncode is None:
             process.kill()
             await process.wait()
-    if process.returncode and not may_fail:
+    if process.returncode:
         raise PartFailed(f"{purpose} failed:\n{errors.decode(errors='replace').rstrip()}")
     return output.decode(errors="replace")

@@ -56,3 +56,8 @@ def test_debug_needs_the_host(cli):
     code, result = cli("dev", "--debug", "--no-host")
     assert code != 0
     assert "--no-host starts none" in result["error"]
+
+
+def test_func_goes_with_neither_debug_nor_no_host(cli):
+    assert "--func starts none" in cli("dev", "--func", "--debug")[1]["error"]
+    assert "--no-host leaves that to you" in cli("dev", "--func", "--no-host")[1]["error"]

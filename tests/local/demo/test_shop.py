@@ -1,11 +1,10 @@
-"""`make run` and `make send` refuse an app from which parts of the shop were removed."""
+"""`make run` refuses an app from which parts of the shop were removed."""
 
 import shutil
 from contextlib import nullcontext
 
 import pytest
 
-from local.demo import send
 from local.demo.parameters import Parameters
 from local.demo.run import Demo
 from local.demo.shop import IncompleteShop, require_whole_shop
@@ -27,18 +26,16 @@ def write_app(folder, removed=(), added=""):
     shutil.copy(ROOT / "topology.json", folder)
 
 
-@pytest.mark.parametrize("command", ["run", "send"])
-def test_with_only_the_queue_and_the_hub_a_command_names_what_to_use_instead(command, tmp_path, monkeypatch, capsys):
+def test_with_only_the_queue_and_the_hub_the_run_names_what_to_use_instead(tmp_path, monkeypatch, capsys):
     write_app(tmp_path, removed=["other_consumers", "publishes="])
     monkeypatch.setattr(require_whole_shop, "__defaults__", (tmp_path,))
-    monkeypatch.setattr("sys.argv", [command])
 
-    code = send.main() if command == "send" else run_until_signal(Demo(Parameters(), tmp_path).run())
+    code = run_until_signal(Demo(Parameters(), tmp_path).run())
 
     output, error = capsys.readouterr()
     assert code == 1
     assert output == ""
-    assert "need the whole shop" in error
+    assert "needs the whole shop" in error
     assert "the function charge_payment" in error
     assert "`idempotent-consumers dev`" in error
     assert "`idempotent-consumers send`" in error

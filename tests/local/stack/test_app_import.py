@@ -1,17 +1,14 @@
 """A local run stops if the app's import makes a connection of the library remote. An ordinary .env keeps working."""
 
 import os
-import signal
-import subprocess
-import sys
 
+import psutil
 import pytest
 
 from local.stack import PartFailed
 from local.stack.app_import import check_set_at_import
-from local.stack.launcher import ROOT
 from tests.support import traps
-from tests.support.dev import Dev, running_dev
+from tests.support.dev import TIMEOUT_SECONDS, running_dev
 
 APP = """
 import logging
@@ -33,31 +30,23 @@ LOCAL = "AccountEndpoint=http://127.0.0.1:8081/;AccountKey=a2V5"
 STOPPED = "replaces local connections with ones to Azure: CosmosConnection"
 
 
-def write_app(folder, arguments="", ending=""):
-    (folder / "function_app.py").write_text(APP.format(arguments) + ending)
+def write_app(folder, arguments=""):
+    (folder / "function_app.py").write_text(APP.format(arguments))
     (folder / "host.json").write_text('{"version": "2.0"}')
     (folder / ".env").write_text(f"MapsKey=made-up-key\nCosmosConnection={REMOTE}\n")
 
 
-def run_stack(folder, monkeypatch, options, expected):
-    """Run the command that make runs until it prints `expected`, with a script for `func`. Return its output."""
-    (folder / "func").write_text("#!/bin/sh\necho func has started\nexec sleep 600\n")
-    (folder / "func").chmod(0o755)
-    monkeypatch.setenv("PATH", str(folder), prepend=os.pathsep)
+@pytest.fixture
+def func(tmp_path, monkeypatch):
+    """Put a script in place of `func`, which prints its process id and keeps running."""
+    (tmp_path / "func").write_text("#!/bin/sh\necho func has started as $$.\nexec sleep 600\n")
+    (tmp_path / "func").chmod(0o755)
+    monkeypatch.setenv("PATH", str(tmp_path), prepend=os.pathsep)
 
-    command = [sys.executable, "-m", "local.stack", "--free-ports", "--app", folder, "--logs", folder / "logs"]
-    log = folder / "output"
-    with (
-        log.open("w") as output,
-        subprocess.Popen([*command, *options], cwd=ROOT, stdout=output, stderr=output) as stack,  # noqa: S603
-    ):
-        try:
-            if expected == STOPPED:
-                assert stack.wait(150) == 1
-            Dev(stack, log).until(expected)
-        finally:
-            stack.send_signal(signal.SIGINT)
-    return log.read_text()
+
+def func_pid(dev):
+    """Wait for the next start of `func`."""
+    return int(dev.until(r"func has started as \d+\.").split()[-1].rstrip("."))
 
 
 def test_dev_starts_with_an_ordinary_file_and_stops_the_app_once_it_overrides(tmp_path):
@@ -71,28 +60,43 @@ def test_dev_starts_with_an_ordinary_file_and_stops_the_app_once_it_overrides(tm
     assert not any(b"made-up-key" in file.read_bytes() for file in written)
 
 
-@pytest.mark.parametrize(
-    ("options", "arguments", "ending", "expected"),
-    [
-        (["--func"], "", "", "The key has 11 characters.\n(?s:.*)func has started"),
-        (["--no-host"], "", "", "The key has 11 characters.\n(?s:.*)Running"),
-        (["--func"], "override=True", "", STOPPED),
-        ([], "override=True", "", STOPPED),
-        (["--func"], "override=True", "raise KeyError", STOPPED),
-    ],
-    ids=["make func", "make services", "make func overrides", "make up overrides", "the import fails later"],
-)
-def test_a_clones_commands_check_the_import(tmp_path, monkeypatch, options, arguments, ending, expected):
-    write_app(tmp_path, arguments, ending)
-    run_stack(tmp_path, monkeypatch, options, expected)
-    assert expected != STOPPED or not {"func.log", "host.log"} & set(os.listdir(tmp_path / "logs"))
+def test_func_does_not_start_if_the_import_overrides(tmp_path, func):
+    write_app(tmp_path, "override=True")
+    with running_dev(tmp_path, "--func") as dev:
+        assert dev.process.wait(TIMEOUT_SECONDS) == 1
+    assert STOPPED in dev.log.read_text()
+    assert not (tmp_path / ".idempotent-consumers/func.log").exists()
 
 
-def test_make_func_shows_each_start_up_warning_once(tmp_path, monkeypatch):
+def test_func_outlives_saved_code_but_not_a_changed_setting_or_a_failed_check(tmp_path, func):
+    write_app(tmp_path)
+    (tmp_path / "local.settings.json").write_text('{"Values": {"Colour": "green"}}')
+    with running_dev(tmp_path, "--func") as dev:
+        first = func_pid(dev)
+        (tmp_path / "saved.py").touch()
+        dev.until("Reloading(?s:.*)Ready")
+        assert psutil.pid_exists(first)
+
+        (tmp_path / "local.settings.json").write_text('{"Values": {"Colour": "red"}}')
+        second = func_pid(dev)
+        assert not psutil.pid_exists(first)
+
+        write_app(tmp_path, "override=True")
+        assert STOPPED in dev.until("The app is not running")
+        assert not psutil.pid_exists(second)
+
+        write_app(tmp_path)
+        third = func_pid(dev)
+    assert dev.process.returncode == 0
+    assert not psutil.pid_exists(third)
+
+
+def test_dev_shows_each_start_up_warning_of_func_once(tmp_path, func):
     (tmp_path / "function_app.py").write_text(traps.APP)
     (tmp_path / "host.json").write_text('{"version": "2.0"}')
 
-    output = run_stack(tmp_path, monkeypatch, ["--func"], "func has started")
+    with running_dev(tmp_path, "--func") as dev:
+        output = dev.until("func has started")
     assert traps.counts_in(output) == dict.fromkeys(traps.WARNINGS, 1)
 
 

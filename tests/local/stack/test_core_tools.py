@@ -12,8 +12,8 @@ import pytest
 from local.settings_file import SettingsFileError, read_values
 from local.stack.core_tools import prepared
 from local.stack.isolation import isolated
-from local.stack.launcher import ROOT
 from local.stack.part import Part
+from tests.support.dev import TIMEOUT_SECONDS, running_dev
 from tests.support.powershell import powershell
 from tests.support.waiting import eventually
 
@@ -55,10 +55,10 @@ def record(app, tmp_path, monkeypatch):
     return tmp_path / "record"
 
 
-def assert_ran_locally(record):
+def assert_ran_locally(record, connection="sb://localhost:"):
     seen = record.read_text()
     assert "prod.invalid" not in seen
-    for expected in ("sb://localhost:", '"Colour": "green"', "# the app", f"{Path(sys.executable).parent}/python\n"):
+    for expected in (connection, '"Colour": "green"', "# the app", f"{Path(sys.executable).parent}/python\n"):
         assert expected in seen
 
 
@@ -142,7 +142,7 @@ def test_the_command_for_powershell_runs_func_locally_with_this_python(app, reco
     assert all(expected in seen for expected in ("sb://localhost:", '"Colour": "green"', "# the app"))
 
 
-@pytest.mark.parametrize("shell", ["sh", "powershell", "make func"])
+@pytest.mark.parametrize("shell", ["sh", "powershell", "dev --func"])
 @pytest.mark.parametrize(
     ("variables", "lower", "upper"),
     [
@@ -197,33 +197,34 @@ def test_without_links_the_app_is_copied_again_but_never_its_settings(app, recor
         assert read_values(tools.folder / "local.settings.json") == LOCAL | {"Colour": "green"}
 
 
-def make_func(app):
-    command = [sys.executable, "-m", "local.stack", "--func", "--free-ports", "--app", str(app)]
-    command += ["--logs", str(app.parent / "logs")]
-    return subprocess.run(command, cwd=ROOT, capture_output=True, text=True, timeout=150)  # noqa: S603
+def dev_func(app):
+    """Run `dev --func` until it ends, as it does when `func` has ended. Return its output."""
+    (app / "function_app.py").write_text("# the app\nimport azure.functions as func\napp = func.FunctionApp()\n")
+    (app / "host.json").write_text('{"version": "2.0"}')
+    with running_dev(app, "--func") as dev:
+        assert dev.process.wait(TIMEOUT_SECONDS) == 1
+    return dev.log.read_text()
 
 
-def test_make_func_runs_func_locally_and_shows_its_output(app, record):
-    output = make_func(app).stdout
-    assert "func start" in output
-    assert "will not reload" in output
-    assert_ran_locally(record)
+def test_dev_runs_func_locally_and_shows_its_output(app, record):
+    output = dev_func(app)
+    assert "func start" in output.splitlines()
+    assert "func ended by itself" in output
+    assert_ran_locally(record, "devstoreaccount1")
 
 
-def test_make_func_runs_after_an_encrypted_settings_file_is_deleted_as_advised(app, record):
+def test_func_runs_after_an_encrypted_settings_file_is_deleted_as_advised(app, record):
     (app / "local.settings.json").write_text('{"IsEncrypted": true, "Values": {}}')
-    assert "delete it instead" in make_func(app).stderr
+    assert "delete it instead" in dev_func(app)
 
     (app / "local.settings.json").unlink()
-    assert "will not reload" not in make_func(app).stdout
-    assert "sb://localhost:" in record.read_text()
+    dev_func(app)
+    assert "devstoreaccount1" in record.read_text()
 
 
-def test_make_func_says_how_to_install_core_tools(app, monkeypatch):
+def test_dev_says_how_to_install_core_tools(app, monkeypatch):
     monkeypatch.setenv("PATH", str(app))
-    result = make_func(app)
-    assert result.returncode == 1
-    assert "npm install -g azure-functions-core-tools@4" in result.stderr
+    assert "npm install -g azure-functions-core-tools@4" in dev_func(app)
 
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])

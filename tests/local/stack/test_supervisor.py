@@ -2,11 +2,7 @@
 
 import asyncio
 import os
-import re
-import signal
-import sys
 from collections.abc import AsyncIterator
-from contextlib import suppress
 from pathlib import Path
 
 import aiohttp
@@ -15,8 +11,7 @@ from azure.cosmos.aio import CosmosClient
 from azure.servicebus import ServiceBusMessage
 from azure.servicebus.aio import ServiceBusClient
 
-from local.stack import EMULATOR_KEY, FREE, ControlFailed, PartFailed, Stack
-from local.stack.launcher import ROOT
+from local.stack import EMULATOR_KEY, ControlFailed, PartFailed, Stack
 
 DEADLINE_SECONDS = 60.0
 """For a busy machine, not an expectation."""
@@ -118,35 +113,9 @@ async def test_database_holds_a_request_and_records_it(tmp_path: Path) -> None:
 
 
 async def test_a_dead_part_is_noticed(tmp_path: Path) -> None:
-    """`make up` says which part ended instead of running on without it."""
+    """`make run` says which part ended instead of running on without it."""
     async with Stack.running(host=False, logs=tmp_path) as stack:
         failure = asyncio.create_task(stack.failure())
         await asyncio.sleep(0)
         await next(part for part in stack.parts if part.name == "cosmos").stop()
         assert str(await failure).startswith("cosmos ended by itself")
-
-
-async def test_the_command_runs_until_ctrl_c_and_leaves_nothing(app: Path) -> None:
-    """Every address that it printed is closed afterwards, and that is no failure."""
-    command = (sys.executable, "-m", "local.stack", "--free-ports", "--app", str(app), "--logs", str(app.parent))
-    process = await asyncio.create_subprocess_exec(*command, cwd=ROOT, stdout=asyncio.subprocess.PIPE)
-    assert process.stdout is not None
-    try:
-        printed = (await process.stdout.readuntil(b"Ctrl-C")).decode()
-        ports = {int(port) for port in re.findall(r"(?:127\.0\.0\.1|localhost):(\d+)", printed)}
-        assert len(ports) == len(FREE.__slots__)
-        page = (await process.stdout.readuntil(b"?token=") + await process.stdout.readline()).decode().split()[-1]
-        async with aiohttp.ClientSession() as browser, browser.get(page) as answer:
-            assert answer.status == 200
-        callers = [await asyncio.open_connection("127.0.0.1", port) for port in ports]
-        process.send_signal(signal.SIGINT)
-        assert b"Stopped." in await process.stdout.read()
-        assert await process.wait() == 0
-    finally:
-        if process.returncode is None:
-            process.kill()
-            await process.communicate()
-    for reader, writer in callers:  # not by calling again: somebody else may listen there by now
-        with suppress(ConnectionError):
-            await reader.read()
-        writer.close()
