@@ -62,27 +62,49 @@ LAYOUTS = {
     "lines": ("\n\n".join(json.dumps(each, ensure_ascii=False) for each in MESSAGES), [1, 3, 5]),
     "array": (json.dumps(MESSAGES, ensure_ascii=False), [1, 1, 1]),
     "indented array": (json.dumps(MESSAGES, ensure_ascii=False, indent=2), [2, 6, 10]),
-    "indented objects": ("\n".join(json.dumps(each, ensure_ascii=False, indent=2) for each in MESSAGES), [1, 5, 9]),
 }
 
 
-@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "utf-16-be", "utf-32"])
+@pytest.mark.parametrize(("encoding", "newline"), [("utf-8", "\r"), ("utf-8-sig", "\r\n")])
 @pytest.mark.parametrize("layout", LAYOUTS)
-def test_layouts_and_encodings_give_the_same_messages(layout, encoding):
+def test_layouts_and_encodings_give_the_same_messages(layout, encoding, newline):
     text, lines = LAYOUTS[layout]
-    records = list(LineReader("orders", 2**20)("x", io.BytesIO(text.replace("\n", "\r\n").encode(encoding))))
+    records = list(LineReader("orders", 2**20)("x", io.BytesIO(text.replace("\n", newline).encode(encoding))))
     found = [each for record in records for each in record.deliveries]
     assert [{"messageId": each.message_id, "body": json.loads(each.body.decode())} for each in found] == MESSAGES
     assert [record.line for record in records] == lines
 
 
 @pytest.mark.parametrize("rest", [",\n{oops}\n]", '\n{"body": 2}]', ',\n{"body": ', ",\n", "\n"])
-def test_a_broken_array_is_read_up_to_the_line_of_the_error(rest):
+def test_a_broken_array_gives_no_message_and_the_line_of_the_error(rest):
     records = LineReader("orders", 2**20)("x", io.BytesIO(f'[{{"body": 1}}{rest}'.encode()))
-    assert next(records).deliveries
     with pytest.raises(Damaged, match="Invalid JSON") as damage:
         next(records)
     assert damage.value.line == 2
+
+
+def test_an_array_over_the_limit_is_not_parsed():
+    with pytest.raises(Damaged, match="larger than 32 MiB"):
+        read("[", '{"body": 1}]' + " " * 2**25)
+
+
+def test_the_end_of_a_very_long_line_is_not_taken_for_a_message():
+    too_long, following = read(" " * 2**23 + '{"body": 1}', '{"body": 2}')
+    assert "longer than" in too_long.unreadable
+    assert (following.line, following.deliveries[0].body) == (2, b"2")
+
+
+def test_an_indented_object_is_refused_with_the_layouts_that_work():
+    with pytest.raises(Damaged, match="one JSON array"):
+        read(json.dumps({"body": 1}, indent=2))
+
+
+@pytest.mark.parametrize("layout", LAYOUTS)
+def test_utf_16_gives_no_message(layout):
+    text, _ = LAYOUTS[layout]
+    records = list(LineReader("orders", 2**20)("x", io.BytesIO(text.encode("utf-16"))))
+    assert "UTF-8" in records[0].unreadable
+    assert not any(record.deliveries for record in records)
 
 
 def test_exported_field_names_are_understood():
