@@ -10,8 +10,8 @@ from shared.cli.main import main
 
 @pytest.fixture
 def requirements_check(monkeypatch):
-    """Skip the second import of `topology --predeploy`, which takes seconds. test_requirements.py overrides this."""
-    monkeypatch.setattr("shared.operations.project.readiness.missing_requirement", lambda folder: None)
+    """Skip the installation by `topology --predeploy`, which takes seconds. test_requirements.py overrides this."""
+    monkeypatch.setattr("shared.operations.project.readiness.requirement_problems", lambda folder: [])
 
 
 @pytest.fixture

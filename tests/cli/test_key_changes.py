@@ -266,13 +266,13 @@ def test_a_removed_consumer_is_forgotten(cli):
     assert change.startswith("forget the keys of hourly ")
 
 
-@pytest.mark.parametrize(("strict", "code"), [(False, 0), (True, 1)])
-def test_only_a_strict_app_must_record_its_keys(cli, strict, code):
+@pytest.mark.parametrize("strict", [False, True])
+def test_the_check_fails_until_the_keys_are_recorded(cli, strict):
     content = json.loads(FILE.read_text())
     del content["deployment"]["keys"]
     FILE.write_text(json.dumps(content))
     edit('database="bank"', f'database="bank", strict={strict}', ', versions="revision"', "")
-    assert cli("topology", "--check")[0] == code
+    assert [cli("topology", *options)[0] for options in (["--check"], [], ["--check"])] == [1, 0, 0]
 
 
 @pytest.mark.parametrize("damaged", [[], {"fee": None}, {"fee": {"source": 1}}])

@@ -145,11 +145,31 @@ def test_the_printed_extension_bundle_is_that_of_a_new_project(cli):
     assert json.loads("{" + warning.partition("add to host.json: ")[2] + "}") == {"extensionBundle": bundle}
 
 
-def test_a_host_json_that_cannot_be_read_causes_a_warning(cli):
+def test_a_host_json_that_cannot_be_read_stops_the_deployment_with_its_line(cli):
     cli("init")
-    Path("host.json").write_text('{"version": "2.0"')
+    Path("host.json").write_text('{\n/* two\nlines */ "version": "2.0"\n"functionTimeout": "00:05:00"}')
+    code, result = cli("topology", "--predeploy")
+    [problem] = result["problems"]
+    assert code == 1
+    assert re.search("host.json: Expecting ',' .* line 4 column 1", problem["description"])
+
+
+@pytest.mark.parametrize("name", ["requirements.txt", "constraints.txt", "topology.json"])
+def test_a_file_that_is_not_utf_8_is_named(cli, name):
+    cli("init")
+    Path(name).write_text(Path(name).read_text(), "utf-16")
+    code, result = cli("topology", "--predeploy")
+    assert code == 2
+    assert f"{name} is not UTF-8" in result["error"]
+
+
+def test_a_pin_in_an_included_file_is_compared(cli):
+    cli("init")
+    Path("pins").mkdir()
+    Path("pins/base.txt").write_text("-r ../requirements.txt\npydantic==1.2 \\\n  --hash=sha256:00  # why\n")
+    append("requirements.txt", "--requirement=pins/base.txt\n")
     [warning] = cli("topology", "--predeploy")[1]["warnings"]
-    assert warning.startswith("host.json was not checked")
+    assert "pydantic 1.2 (installed: " in warning
 
 
 @pytest.mark.parametrize(
@@ -214,7 +234,7 @@ def test_a_blueprint_does_not_repeat_that_warning_when_the_command_imports_it(tm
     assert output.count("batchCheckpointFrequency is 5") == 1
 
 
-@pytest.mark.parametrize(("encoding", "newline"), [("utf-8", "\r"), ("utf-16", "\r\n")])
+@pytest.mark.parametrize(("encoding", "newline"), [("utf-8", "\r"), ("utf-8-sig", "\r\n")])
 def test_old_pins_are_reported_and_a_refresh_keeps_the_users_own_lines(cli, encoding, newline):
     cli("init")
     own = f"# ours\ngrpcio<9\nelsewhere==1\nclick==1; os_name == 'nt'\n{PYDANTIC}  # why\n"
@@ -317,7 +337,7 @@ def test_the_settings_of_plain_functions_are_provisioned(cli, strict):
     cli("init")
     edit("function_app.py", "strict=True", f"strict={strict}")
     append("function_app.py", PLAIN)
-    assert cli("topology", "--check")[0] == int(strict)
+    assert cli("topology", "--check")[0] == 1
     cli("topology")
     assert json.loads(Path("topology.json").read_text())["deployment"]["appSettings"] == {
         "InvoiceQueue": {"variable": "INVOICE_QUEUE"},

@@ -6,6 +6,7 @@ import shlex
 import subprocess
 import time
 from contextlib import ExitStack
+from pathlib import Path
 
 import pytest
 
@@ -18,6 +19,7 @@ from .transcript import APP_FILE, Command, DevOutput, Edit, Save, contains_lines
 
 SAMPLE_PAGE = "sample.md"
 """The one guide that is followed in a clone."""
+OFFLINE_PIP = {"PYTHONPATH": str(Path(__file__).parents[1] / "support/offline_pip")}
 _RECORD = bool(os.environ.get("RECORD"))
 _HOME, _HOST = "/home/you", "127.0.0.1:7071"
 _DEV = "idempotent-consumers dev"
@@ -62,7 +64,7 @@ class Reader(ExitStack):
         super().__init__()
         self._home, self._steps, self._wait = home, steps, wait
         self._terminal = Terminal(
-            home, environment | {"OPS_COLUMNS": "100", "COLUMNS": "80", "PYTHONDONTWRITEBYTECODE": ""}
+            home, environment | OFFLINE_PIP | {"OPS_COLUMNS": "100", "COLUMNS": "80", "PYTHONDONTWRITEBYTECODE": ""}
         )
         self._files, self._unsaved = {}, {}
         self._dev, self._host = None, _HOST

@@ -40,7 +40,8 @@ def for_deployed_services(folder):
 
 
 @pytest.mark.parametrize("recipe", [for_emulators, for_deployed_services])
-def test_the_settings_are_valid_and_have_every_connection(recipe, tmp_path):
+def test_the_settings_are_valid_and_have_every_connection(recipe, tmp_path, monkeypatch):
+    monkeypatch.setattr("shared.operations.project.readiness.requirement_problems", lambda folder: [])
     file = recipe(tmp_path)
     result = run_in(ROOT, "topology", "--predeploy", "--settings", file, "--json").json
 

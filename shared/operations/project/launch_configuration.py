@@ -5,8 +5,6 @@ from pathlib import Path
 
 import json5
 
-from .scaffold import read_text
-
 LAUNCH_FILE = ".vscode/launch.json"
 _PORT = 9091
 _MAX_CHARACTERS = 200_000
@@ -29,7 +27,7 @@ def launch_file(folder: Path) -> dict[str, str]:
 def has_configuration(folder: Path) -> bool:
     """Return whether the project's launch.json can attach to `dev --debug`. One that cannot be read cannot."""
     try:
-        text = read_text(folder / LAUNCH_FILE)
+        text = (folder / LAUNCH_FILE).read_text("utf-8-sig")
         return len(text) <= _MAX_CHARACTERS and any(map(_attaches, json5.loads(text)["configurations"]))
     except (OSError, ValueError, LookupError, TypeError, RecursionError):
         return False
