@@ -82,22 +82,23 @@ async def _get(operator: Operator, container: str, partition: str, id: str) -> E
     return ExitCode.OK if document else ExitCode.ATTENTION
 
 
-def _content(_context: click.Context, _parameter: click.Parameter, file: BinaryIO) -> bytes:
-    return file.read(seeding.MAX_BYTES + 1)
+def _name_and_content(_context: click.Context, _parameter: click.Parameter, file: BinaryIO) -> tuple[str, bytes]:
+    return getattr(file, "name", "<stdin>"), file.read(seeding.MAX_BYTES + 1)
 
 
 @command.command("put")
 @click.argument("container")
-@click.argument("file", type=click.File("rb"), default="-", callback=_content)
+@click.argument("file", type=click.File("rb"), default="-", callback=_name_and_content)
 @operator_command
-async def _put(operator: Operator, container: str, file: bytes) -> None:
+async def _put(operator: Operator, container: str, file: tuple[str, bytes]) -> None:
     """Create or replace documents, in local services only.
 
     FILE, or standard input, holds one JSON object or an array of up to 1,000, in at most 4 MiB. Each needs an id and
     the container's partition key field. If one is invalid, none is written. An entity keeps its deduplication marker.
     """
     container = documents.declared_container(operator.services, container)
-    written = await seeding.put_documents(operator.services, container, file)
+    name, content = file
+    written = await seeding.put_documents(operator.services, container, content, name)
     replaced, partitions = sum(each.replaced for each in written), {each.partition for each in written}
     operator.out.line(f"Documents in {container}: {len(written) - replaced:,} created, {replaced:,} replaced.")
     arguments = documents.list_arguments(container, partitions.pop() if len(partitions) == 1 else None)

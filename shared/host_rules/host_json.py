@@ -4,41 +4,47 @@ The host has no API for them. Like its .NET configuration, this module names a s
 as `extensions:servicebus:prefetchcount`.
 """
 
-import json
 import math
-import re
+import os
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 
 from .app_settings import configuration_path
+from .json_files import UnreadableFile, read_json_object
 from .schedules import parse_time_span
 
 NO_TIMEOUT = ("-1", "-1.00:00:00")
 """The values that turn `functionTimeout` off. The host compares the parsed value with minus one day."""
-_MAX_BYTES = 256 * 1024
 _DEFAULT_TIMEOUT = 1800.0
 _CLASSIC_CONSUMPTION_TIMEOUT = 300.0
 _MAX_MARGIN = 10.0
 _OVERRIDE = "azurefunctionsjobhost:"
-# Both patterns capture strings in order to keep them. A string or comment may lack its end, so that no text is scanned
-# twice.
-_STRING = r'("(?:[^"\\]|\\.)*+"?)'
-_COMMENT = re.compile(_STRING + r"|//[^\r\n]*+|/\*.*?(?:\*/|\Z)", re.DOTALL)
-_TRAILING_COMMA = re.compile(_STRING + r"|,(?=\s*+[]}])", re.DOTALL)
 
 
 def read_host_settings(environment: Mapping[str, str], folder: Path | None = None) -> Mapping[str, str] | None:
-    """Return each setting as text, or None if host.json is missing, unreadable, oversized or invalid.
+    """Return each setting as text, or None if host.json is missing or has a `host_json_problem`.
 
-    Without `folder`, look where the worker runs the app. The Functions host sets the first variable below. Core Tools
-    and the local host also set the second.
+    Without `folder`, look where the worker runs the app.
     """
-    app_folder = environment.get("FUNCTIONS_APPLICATION_DIRECTORY") or environment.get("AzureWebJobsScriptRoot")
-    try:
-        content = _read_file(Path(folder or app_folder or ".", "host.json"))
-        return {path: str(value) for path, value in effective_settings(content, environment).items()}
-    except (OSError, ValueError, RecursionError):
+    path = _host_json(environment, folder)
+    if not os.path.isfile(path):
         return None
+    try:
+        settings = effective_settings(read_json_object(path), environment)
+    except (UnreadableFile, RecursionError):
+        return None
+    return {name: str(value) for name, value in settings.items()}
+
+
+def host_json_problem(environment: Mapping[str, str], folder: Path | None = None) -> str | None:
+    """Say why host.json cannot be read, if it exists."""
+    path = _host_json(environment, folder)
+    try:
+        if os.path.isfile(path):
+            read_json_object(path)
+    except UnreadableFile as error:
+        return str(error)
+    return None
 
 
 def known_host_settings(environment: Mapping[str, str], folder: Path | None = None) -> Mapping[str, str]:
@@ -69,16 +75,10 @@ def invocation_limit(environment: Mapping[str, str]) -> float:
     return seconds - min(seconds / 10, _MAX_MARGIN)
 
 
-def _read_file(path: Path) -> dict[str, object]:
-    if not path.is_file() or path.stat().st_size > _MAX_BYTES:
-        raise ValueError(f"{path} is missing or too large.")
-    raw = path.read_bytes()
-    text = raw.decode(json.detect_encoding(raw), errors="replace")
-    for pattern in (_COMMENT, _TRAILING_COMMA):
-        text = pattern.sub(lambda found: found[1] or " ", text)
-    if not isinstance(content := json.loads(text), dict):
-        raise ValueError(f"{path} does not contain a JSON object.")
-    return content
+def _host_json(environment: Mapping[str, str], folder: Path | None) -> Path:
+    """The Functions host sets the first variable. Core Tools and the local host also set the second."""
+    app_folder = environment.get("FUNCTIONS_APPLICATION_DIRECTORY") or environment.get("AzureWebJobsScriptRoot")
+    return Path(folder or app_folder or ".", "host.json")
 
 
 def _leaves(value: object, *path: str) -> Iterator[tuple[str, object]]:

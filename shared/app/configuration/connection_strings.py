@@ -6,6 +6,8 @@ from collections.abc import Mapping
 from ipaddress import ip_address
 from urllib.parse import urlsplit
 
+from azure.core.utils import parse_connection_string
+
 _LABEL = re.compile(r"[a-z0-9]([a-z0-9_-]{0,61}[a-z0-9])?", re.IGNORECASE)
 """One label of a host name, the text between two dots (RFC 1123, section 2.1; RFC 1035, section 2.3.4).
 
@@ -35,17 +37,15 @@ def is_url(text: str) -> bool:
         return False
 
 
-def parts_of(text: str) -> Mapping[str, str] | None:
-    """Parse a connection string: `name=value` pairs separated by semicolons, with an optional trailing semicolon.
+def parts_of(text: str, *, keep_case: bool = False) -> Mapping[str, str]:
+    """Return the `name=value` pairs of a connection string, by their names in lower case unless `keep_case` is set.
 
-    Returns None if the text contains white space, a name or value is empty, or a name is repeated (ignoring case).
+    The result is empty if the text contains white space, a name or value is empty, or a name is repeated.
     """
-    pairs = [pair.partition("=") for pair in text.removesuffix(";").split(";")]
-    if not is_clean(text) or not all(name and value for name, _, value in pairs):
-        return None
-    if len({name.casefold() for name, _, _ in pairs}) != len(pairs):
-        return None
-    return {name: value for name, _, value in pairs}
+    try:
+        return parse_connection_string(text, case_sensitive_keys=keep_case) if is_clean(text) else {}
+    except ValueError:
+        return {}
 
 
 def is_base64(text: str) -> bool:

@@ -1,13 +1,12 @@
 """Writes documents to local services, through the unit of work that a handler uses."""
 
-import json
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from dataclasses import dataclass
 from typing import Any
 
 from ...app import Service
-from ...app.messages.json_reader import InvalidJson, read_json
+from ...app.messages.json_reader import InvalidJson, read_json_file
 from ...idempotency import CommitConflict, Create, Operation, Rejection, Replace
 from ...idempotency.diagnostics.mistakes import Mistakes, ReportingTo
 from ...idempotency.documents.filters import matches
@@ -33,8 +32,8 @@ class Written:
     replaced: bool
 
 
-async def put_documents(services: Services, container: str, content: bytes) -> list[Written]:
-    """Create or replace the documents in `content`, which is a JSON object or an array of them.
+async def put_documents(services: Services, container: str, content: bytes, name: str = "The input") -> list[Written]:
+    """Create or replace the documents in `content`, a JSON object or an array of them. Errors call it `name`.
 
     All are checked before the first is written. An entity keeps its marker. Raises `InvalidRequest` for a deployed
     environment, before any request is sent.
@@ -44,7 +43,7 @@ async def put_documents(services: Services, container: str, content: bytes) -> l
             f"Documents can be written only to services on this machine, but the target is {services.target}. Start"
             " `idempotent-consumers dev`, and omit --settings and --from-env."
         )
-    documents, key = _parse(content), key_of(services, container)
+    documents, key = _parse(content, name), key_of(services, container)
     places: dict[tuple[str, str], dict[str, Any]] = {}
     prepared = []
     for number, document in enumerate(documents, 1):
@@ -65,19 +64,17 @@ async def put_documents(services: Services, container: str, content: bytes) -> l
     return written
 
 
-def _parse(content: bytes) -> Sequence[Any]:
+def _parse(content: bytes, name: str) -> Sequence[Any]:
     if len(content) > MAX_BYTES:
-        raise InvalidRequest(f"The input is larger than {MAX_BYTES // 2**20} MiB. Split it.")
-    with suppress(UnicodeError):  # Windows PowerShell saves a command's output as UTF-16.
-        content = content.decode(json.detect_encoding(content)).encode()
+        raise InvalidRequest(f"{name} is larger than {MAX_BYTES // 2**20} MiB. Split it.")
     try:
-        value = read_json(content) if content.strip() else []
+        value = read_json_file(content) if content.strip() else []
     except InvalidJson as error:
-        raise InvalidRequest(f"{error} Expected one JSON object, or an array of them.") from None
+        raise InvalidRequest(f"{name}: {error} Expected one JSON object, or an array of them.") from None
     documents = value if isinstance(value, list) else [value]
     if not 0 < len(documents) <= _MAX_DOCUMENTS:
         raise InvalidRequest(
-            f"The input has {len(documents):,} documents. Expected one JSON object, or an array of up to"
+            f"{name} has {len(documents):,} documents. Expected one JSON object, or an array of up to"
             f" {_MAX_DOCUMENTS:,}."
         )
     return documents

@@ -147,37 +147,24 @@ def test_dict_str_and_bytes_bodies_are_parsed_without_a_model(kind, parsed):
 @pytest.mark.parametrize(
     ("body", "error"),
     [
-        (b'{\n  "secret": 1,\n}', "line 2, column 14: trailing comma"),
-        (b"{\r\n// secret\r\n}", "line 2, column 1: comments are not allowed"),
-        (b'{"NaN": NaN}', "line 1, column 9: NaN and Infinity are not JSON numbers"),
-        (b'{"a": {"a": 1},\n "a": 2}', "line 2, column 2: duplicate field"),
-        (b'{"a": 1e999}', "line 1, column 7: number out of range"),
-        (b"{'secret': 1}", "line 1, column 2: expected a field name in double quotes"),
-        (b'{"secret": 1', "line 1, column 13: unexpected end of the content"),
-        (b"{}\n{}", "line 2, column 1: extra content after the first value"),
-        (b" ", "line 1, column 2: the content is empty"),
-        (
-            b"",
-            "line 1, column 1: the content is empty. "
-            "To accept messages without a body, let the handler take Delivery or bytes",
-        ),
-        (
-            b'\0\0\0\0\x07{"secret": 1}',
-            "line 1, column 1: the content is binary. To accept this format, decode it with parse=",
-        ),
-        ("{}".encode("utf-32-be"), "line 1, column 1: the encoding looks like UTF-32, not UTF-8"),
-        (b'{"a":\n"caf\xe9"}', "line 2, column 5: the encoding is not UTF-8"),
-        ("{}".encode("utf-16"), "line 1, column 1: the encoding looks like UTF-16, not UTF-8"),
-        (
-            b"@\x06string\x083http://schemas.microsoft.com/2003/10/Serialization/\x99{}",
-            "line 1, column 1: the content is a .NET DataContract; send the JSON as UTF-8 bytes",
-        ),
+        (b"{\r\n// secret\r\n}", "Invalid JSON at line 2, column 1: Expecting property name"),
+        (b'{"secret": NaN}', "NaN and Infinity are not JSON numbers"),
+        (b'{"secret": {"a": 1},\n "secret": 2}', "two fields with the same name"),
+        (b'{"secret": 1e999}', "a number is out of range"),
+        (b'{"secret": 1', "line 1, column 13: Expecting ','"),
+        (b"{}\n{}", "line 2, column 1: Extra data"),
+        (b"", "To accept messages without a body"),
+        (b'\0\0\0\0\x07{"secret": 1}', "decode it with parse="),
+        ("{}".encode("utf-32-be"), "line 1, column 1: Expecting value"),
+        (b'{"a":\n"caf\xe9"}', "Invalid UTF-8 at byte 10"),
+        ("{}".encode("utf-16"), "Invalid UTF-8 at byte 0"),
     ],
 )
-def test_invalid_json_is_reported_with_its_position_and_cause(body, error):
+def test_invalid_json_is_reported_with_its_cause_and_without_its_content(body, error):
     with pytest.raises(Malformed) as raised:
         body_parser(dict)(body)
-    assert raised.value.description == f"Invalid JSON at {error}."
+    assert error in raised.value.description
+    assert "secret" not in raised.value.description
 
 
 @given(

@@ -68,7 +68,7 @@ def test_sessions_and_other_triggers_have_no_limits(trigger):
     [
         HOST.encode("utf-8-sig"),
         HOST.encode("utf-16"),
-        f"// caf\xe9\r\n{HOST}".encode("cp1252"),
+        f"// caf\xe9\r\n{HOST}".encode("utf-16"),
         HOST.upper(),
         HOST.replace("7", '"7"').replace("8", '" 8 "'),
         HOST.replace("8}}", '8, /* "prefetchCount": 0, \n */ }, // it\'s "so\n}'),

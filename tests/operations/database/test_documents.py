@@ -164,6 +164,19 @@ async def test_one_invalid_document_stops_all(hotel):
     assert await listed(hotel, "accounts") == []
 
 
+async def test_an_invalid_file_is_named(hotel, tmp_path):
+    (tmp_path / "guests.json").write_text('[{"id": "a"}\n{"id": "b"}]')
+    ran = await hotel.cli("documents", "put", "accounts", str(tmp_path / "guests.json"))
+    assert ran.code == 2
+    assert "guests.json: Invalid JSON at line 2" in ran.err
+
+
+async def test_names_from_a_list_that_was_saved_on_windows_are_found(hotel):
+    await put(hotel.cli, "customers", VALID)
+    ran = await hotel.cli("documents", "get", "customers", "\ufeffc1\r", "\r", "first\r", "\r")
+    assert (ran.code, json.loads(ran.out)["id"]) == (0, "first")
+
+
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-16"])
 async def test_the_output_of_get_is_safe_for_a_terminal_and_can_be_put_again(hotel, monkeypatch, encoding):
     document = VALID | {"text": "é\x1b[2J\x9b\xa0\u202e\U000e0001\n", "ttl": 600}
