@@ -20,7 +20,7 @@ class UnreadableFile(ValueError):
 
 
 class _Decoder(json.JSONDecoder):
-    def decode(self, s: str, *_: object) -> Any:  # type: ignore[override]
+    def decode(self, s: str, *_: object) -> Any:
         """Replace comments and trailing commas with spaces, so that an error keeps its line and column."""
         for pattern in (_COMMENT, _TRAILING_COMMA):
             s = pattern.sub(lambda found: found[1] or _WITHIN_LINE.sub(" ", found[0]), s)

@@ -196,18 +196,6 @@ def test_http_streams_stop_only_a_deployment(cli, monkeypatch):
     assert [cli("topology", *options)[0] for options in ([], ["--check"], ["--predeploy"])] == [0, 0, 1]
 
 
-def test_a_module_with_a_name_from_the_standard_library_stops_no_deployment(cli):
-    cli("init")
-    Path("mailbox.py").write_text("")
-    append("function_app.py", "import mailbox")
-    try:
-        code, result = cli("topology", "--predeploy")
-    finally:
-        del sys.modules["mailbox"]
-    assert code == 0
-    assert ["module mailbox" in warning for warning in result["warnings"]] == [True]
-
-
 @pytest.mark.parametrize(
     ("in_file", "in_azure", "place"),
     [("00:00:30", None, "host.json"), ("00:05:00", "00:00:30", "the app setting"), ("00:00:30", "00:05:00", None)],

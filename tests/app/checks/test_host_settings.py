@@ -11,6 +11,7 @@ import pytest
 from shared.app import IdempotentApp, IdempotentBlueprint, Topology
 from shared.app.checks.host_settings import _log_once, host_warnings
 from shared.host_rules.unsafe_settings import RULES
+from shared.idempotency.diagnostics.mistakes import LikelyMistake
 from shared.transports.service_bus import LOCK_RENEWAL
 
 ROOT = Path(__file__).parents[3]
@@ -204,10 +205,18 @@ def test_the_blueprints_of_a_plain_app_share_one_warning(folder, caplog):
     assert named(app, folder) == [FREQUENCY]
 
 
-@pytest.mark.parametrize("content", [None, b"{", b"[]", b"\xff\x00\xfe"])
-def test_an_app_with_an_unreadable_host_json_starts_and_still_sees_an_override(folder, monkeypatch, caplog, content):
-    if content:
-        (folder / "host.json").write_bytes(content)
+def test_an_app_without_host_json_still_sees_an_override(folder, monkeypatch, caplog):
     monkeypatch.setenv(OVERRIDE, "5")
     assert app_with("hub", strict=True).get_functions()
     assert caplog.text.count(f"{FREQUENCY} is 5") == 1
+
+
+@pytest.mark.parametrize(
+    ("content", "cause"),
+    [(b"{", "line 1 column 2"), (b"[]", "JSON object"), (b"// caf\xe9\n{}", "UTF-8"), (b" " * 2**19, "256 KiB")],
+    ids=["syntax", "array", "encoding", "size"],
+)
+def test_an_unreadable_host_json_stops_the_app_instead_of_hiding_its_settings(folder, content, cause):
+    (folder / "host.json").write_bytes(content)
+    with pytest.raises(LikelyMistake, match=f"host.json.*{cause}"):
+        app_with("hub", strict=True).get_functions()

@@ -239,7 +239,7 @@ def test_a_cosmos_endpoint_must_be_an_http_url_without_a_path(endpoint: str) -> 
         cosmos({"CosmosConnection__accountEndpoint": endpoint})
 
 
-SHORT_FORMS = ["UseDevelopmentStorage=false", "UseDevelopmentStorage=true;;", "UseDevelopmentStorage=1"]
+SHORT_FORMS = ["UseDevelopmentStorage=false", "UseDevelopmentStorage=true;;a=b", "UseDevelopmentStorage=1"]
 """Invalid variants of the emulator's short connection string."""
 
 
