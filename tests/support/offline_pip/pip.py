@@ -13,8 +13,9 @@ from packaging.requirements import Requirement
 def main():
     assert sys.argv[1] == "install", sys.argv
     options = dict(word.split("=", 1) for word in sys.argv if "=" in word)
-    lines = Path(options["--requirement"]).read_text().splitlines()
-    listed = [Requirement(line) for line in lines if line and not line.startswith(("#", "-c "))]
+    text = Path(options["--requirement"]).read_text()
+    lines = [line.partition("#")[0].strip() for line in text.splitlines()]
+    listed = [Requirement(line) for line in lines if line and not line.startswith("-c ")]
     wanted = [requirement for requirement in listed if not requirement.marker or requirement.marker.evaluate()]
 
     sys.path.insert(0, str(Path(__file__).parents[3]))
