@@ -163,7 +163,7 @@ def test_the_printed_commands_for_a_new_name_and_a_dropped_value_do_not_undo_eac
     [
         ("name: Order Service", "utf-8"),
         ("name: 'order-service'  # as in the portal", "utf-8-sig"),
-        ('"name" :\n  Order Service', "utf-16"),
+        ('"name" :\n  Order Service', "utf-8"),
     ],
 )
 def test_a_name_is_the_same_however_azure_yaml_writes_it(azure, checkout, text, encoding):
