@@ -35,6 +35,7 @@ class Checkout:
         install_azd(machine / "bin", machine / "variables")
         self.azd = Azd(self, azure, machine / "variables")
         self.environment = {"PATH": f"{machine}/bin:{os.defpath}", "PYTHON": sys.executable, "PYTHONPATH": str(machine)}
+        self.environment["ALERT_EMAIL"] = "none"
 
         topology = {"database": database, "containers": CONTAINERS, "deployment": {"appSettings": SETTINGS}}
         own = {"topology.json": json.dumps(topology), ".python-version": VERSION, "infra/hooks/prepackage.py": ""}
@@ -107,6 +108,39 @@ def test_azd_up_leaves_the_hooks_errors_and_warnings_on_the_screen(checkout):
     assert "ADDRESS_SPACE has no effect" in shop.refusal("azd up")
     shop.azd.set(ADDRESS_SPACE="")
     assert "MONTHLY_BUDGET has no effect" in shop.run("azd up")
+
+
+@pytest.mark.parametrize("remedy", ["ALERT_EMAIL ops@example.org", "ALERT_EMAIL none", "TRIAL true"])
+def test_provisioning_needs_a_decision_about_alerts(azure, checkout, remedy):
+    shop = checkout("shop")
+    del shop.environment["ALERT_EMAIL"]
+    assert "would reach nobody" in shop.refusal("azd up")
+    assert azure.changes == []
+
+    shop.run(f"azd env set {remedy}", "azd provision")
+    assert len(shop.azd.evaluated.of("/actionGroups")) == ("@" in remedy)
+
+
+def test_outputs_of_an_environment_with_a_longer_name_change_nothing_there(azure, checkout):
+    checkout("shop", new="azd env new test-20 --subscription s --location westeurope").run("azd provision")
+    shop = checkout("shop", new="azd env new test-2 --subscription s --location westeurope")
+    shop.run("azd env refresh")
+    azure.changes.clear()
+
+    for command in ("azd deploy", "azd provision", "azd hooks run postprovision"):
+        refusal = shop.refusal(command)
+        assert "belongs to the environment test-20" in refusal
+    assert azure.changes == []
+
+    shop.run(advice(refusal, "azd env set AZURE_RESOURCE_GROUP"), "azd up")
+    assert azure.changes == [("provision", "rg-test-2"), ("upload", "rg-test-2")]
+
+
+def test_the_log_tables_keep_their_rows_as_long_as_the_workspace(shop):
+    [workspace] = shop.azd.evaluated.of("/workspaces").values()
+    tables = {name.rpartition("/")[2]: table for name, table in shop.azd.evaluated.of("workspaces/tables").items()}
+    assert {"AppTraces", "AppExceptions", "AppRequests", "AppDependencies"} <= tables.keys()
+    assert {days for table in tables.values() for days in table.values()} == {workspace["retentionInDays"]}
 
 
 def test_provisioning_with_an_address_for_alerts_says_to_verify_it(shop):
@@ -357,6 +391,7 @@ def test_an_azd_that_would_delete_the_group_of_a_key_vault_is_refused(azure, sho
 def test_a_colleague_without_a_subscription_cannot_reset_the_environment(azure, shop, checkout):
     shop.run("azd env set ALERT_EMAIL ops@example.org", "azd provision")
     colleague = checkout("shop", new="azd env new dev")
+    del colleague.environment["ALERT_EMAIL"]
     azure.changes.clear()
     choose = advice(colleague.refusal("azd provision"), "azd env set AZURE_SUBSCRIPTION_ID")
     colleague.run(choose.replace("<id>", "s"))

@@ -9,13 +9,15 @@ import pytest
 
 from shared.app.once.declaration import DEFAULT_TABLE
 
-from .resource_manager import DATABASES, HISTORY, SETTINGS
+from .resource_manager import APP, DATABASES, HISTORY, SETTINGS
 from .test_drift import COSMOS, provision, record
 from .test_environments import advice
 
 STORES = ("database", "container", "table")
 SOURCES = ("queue", "subscription", "event hub")
 ENDPOINT = "https://cosmos.example:443/"
+BUS = "/subscriptions/s/resourceGroups/rg-dev/providers/Microsoft.ServiceBus/namespaces/bus"
+OLD = {"queue": f"{BUS}/queues/old", "subscription": f"{BUS}/topics/events/subscriptions/old"}
 
 
 def topology(kind, *names, default=None, has_consumer=True):
@@ -48,6 +50,25 @@ def azure(resource_manager, monkeypatch):
     monkeypatch.setenv("AZURE_ENV_NAME", "dev")
     monkeypatch.setattr(import_module("owner"), "check", lambda: None)  # test_environments.py runs both checks.
     return resource_manager
+
+
+@pytest.fixture
+def bus(azure, monkeypatch):
+    """Give the environment a namespace, and an app without other functions than its consumers."""
+    monkeypatch.setenv("SERVICE_BUS_ID", BUS)
+    predeploy = import_module("predeploy")
+    monkeypatch.setattr(predeploy, "cli_command", list)
+    monkeypatch.setattr(predeploy.needs, "uses_of_app", lambda *_: {"serviceBus": {"reads": []}})
+    return azure
+
+
+def counts(active=0, scheduled=0, dead=0):
+    details = {"activeMessageCount": active, "scheduledMessageCount": scheduled, "deadLetterMessageCount": dead}
+    return {"countDetails": details}
+
+
+def deploy():
+    import_module("predeploy").check_left_sources(APP, {"Name": "new"})
 
 
 def prepare(azure, before, after, *, recorded="", in_azure=None, variable=""):
@@ -122,7 +143,7 @@ def allow(output):
 
 @pytest.mark.parametrize(("kind", "way"), CHANGES)
 @pytest.mark.parametrize("name", ["old", "new"])
-def test_another_real_name_stops_for_a_store_and_warns_for_a_source(azure, capsys, kind, way, name):
+def test_another_real_name_stops_for_a_store_and_warns_for_a_hub(azure, capsys, kind, way, name):
     change(azure, kind, way, name)
     prefix = "events/" if kind == "subscription" else ""
     move = f"from the {kind} '{prefix}old' to '{prefix}new'"
@@ -135,7 +156,7 @@ def test_another_real_name_stops_for_a_store_and_warns_for_a_source(azure, capsy
 
     provision()
     warnings = [line for line in capsys.readouterr().out.splitlines() if line.startswith("Warning")]
-    assert [move in warning for warning in warnings] == ([True] if name == "new" and kind in SOURCES else [])
+    assert [move in warning for warning in warnings] == ([True] if name == "new" and kind == "event hub" else [])
 
 
 def change_kind(azure, kind, new_kind, way):
@@ -170,10 +191,70 @@ def test_a_move_between_a_table_and_a_container_stops(azure, kind, new_kind, way
 
 @pytest.mark.parametrize(("kind", "new_kind"), [("queue", "subscription"), ("subscription", "queue")])
 @pytest.mark.parametrize("way", KIND_WAYS)
-def test_a_move_between_a_queue_and_a_subscription_warns(azure, capsys, kind, new_kind, way):
+def test_a_move_between_a_queue_and_a_subscription_stops_only_the_deployment(azure, bus, kind, new_kind, way):
     change_kind(azure, kind, new_kind, way)
+    bus[OLD[kind]] = counts(active=3)
     provision()
-    assert capsys.readouterr().out.count(f"old' to the {new_kind} ") == 1
+    with pytest.raises(SystemExit, match="old': 3"):
+        deploy()
+
+
+@pytest.mark.parametrize("kind", OLD)
+@pytest.mark.parametrize("way", [way for way in WAYS if "variable" in way or "default" in way or "portal" in way])
+def test_a_setting_leaves_a_source_only_when_it_is_empty_or_with_permission(azure, bus, kind, way):
+    change(azure, kind, way, "new")
+    bus[OLD[kind]] = counts(dead=4)
+    provision()
+
+    bus[OLD[kind]] = counts(active=2)
+    output = refusal()
+    assert "old': 2" in output
+    allow(output)
+    provision()
+
+
+@pytest.mark.parametrize("kind", OLD)
+@pytest.mark.parametrize("way", ["in the code", "in the code, beside the old entry", "into a setting"])
+def test_a_rename_in_the_code_is_provisioned_and_deployed_once_the_old_source_is_empty(azure, bus, kind, way):
+    change(azure, kind, way, "new")
+    bus[OLD[kind]] = counts(active=1)
+    provision()
+    azure.provisioned({"Name": "new"}, {}, record(topology=json.loads(Path("topology.json").read_text())))
+
+    with pytest.raises(SystemExit, match=f"ALLOW_UNSET leave:{kind}-.*old$"):
+        deploy()
+
+    bus[OLD[kind]] = counts(dead=1)
+    deploy()
+
+
+def test_scheduled_messages_stop_a_deployment_that_leaves_their_queue_or_topic(azure, bus):
+    bus[OLD["queue"]] = bus[f"{BUS}/topics/events"] = counts(scheduled=5)
+    bus[OLD["subscription"]] = counts()
+
+    change(azure, "subscription", "in the code", "new")
+    deploy()
+
+    change(azure, "queue", "in the code", "new")
+    with pytest.raises(SystemExit, match="queue 'old': 5\n  the subscription 'events/old': 5"):
+        deploy()
+
+
+def test_a_queue_that_another_function_of_the_app_takes_over_is_not_left(azure, bus, monkeypatch):
+    change(azure, "queue", "in the code", "new")
+    bus[OLD["queue"]] = counts(active=1)
+    with pytest.raises(SystemExit):
+        deploy()
+
+    monkeypatch.setattr(import_module("predeploy").needs, "uses_of_app", lambda *_: {"serviceBus": {"reads": ["OLD"]}})
+    deploy()
+
+
+def test_a_source_that_cannot_be_counted_is_not_taken_for_empty(azure, bus):
+    change(azure, "queue", "in the code", "new")
+    bus[OLD["queue"]] = 403
+    with pytest.raises(OSError, match="403"):
+        deploy()
 
 
 ONCE = {"deployment": topology("table", DEFAULT_TABLE.name)["deployment"]}

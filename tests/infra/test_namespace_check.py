@@ -186,31 +186,55 @@ def test_a_harmful_difference_stops_the_deployment(check, owner, entity, change,
     assert text in problem
 
 
-WARNINGS = [
+LOSSES = [
     (HUB, call("change", HUB, **retention(1)), "for only 1 h"),
     (HUB, call("change", HUB, **retention(23)), "for only 23 h"),
     (HUB, call("omit", HUB, "retentionDescription", "messageRetentionInDays"), "does not report its retention"),
     *[(entity, call("change", entity, autoDeleteOnIdle="P14D"), "it has been idle") for entity in (QUEUE, FILTERED)],
+]
+WARNINGS = [
     *[(entity, call("change", entity, status="Disabled"), "status Disabled") for entity in (QUEUE, FILTERED, HUB)],
     (QUEUE, call("change", QUEUE, status="ReceiveDisabled"), "status ReceiveDisabled"),
 ]
 
 
 @pytest.mark.parametrize(("entity", "change", "text"), WARNINGS, ids=[f"{row[0][-9:]} {row[2]}" for row in WARNINGS])
-def test_a_risky_difference_only_warns(check, owner, entity, change, text):
+def test_a_difference_that_only_delays_messages_warns(check, owner, entity, change, text):
     change(owner)
     [(path, problem)] = problems_in(check(), "Warning")
     assert entity.endswith(f"/{path}")
     assert text in problem
 
 
-def test_a_topic_that_deletes_itself_warns_for_each_subscription(check, owner):
+@pytest.mark.parametrize(("entity", "change", "text"), LOSSES, ids=[f"{row[0][-9:]} {row[2]}" for row in LOSSES])
+def test_a_difference_that_may_lose_messages_stops(check, owner, entity, change, text):
+    change(owner)
+    [(path, problem)] = problems_in(check(), "Error")
+    assert entity.endswith(f"/{path}")
+    assert text in problem
+
+
+def test_an_accepted_difference_accepts_no_other(check, owner, monkeypatch):
+    owner.change(HUB, **retention(12))
+    [_, _, _, _, entries] = shlex.split(check().rpartition("instead: ")[2])
+    monkeypatch.setenv("ALLOW_UNSET", f"namespace,{entries}")
+    assert check().startswith("Warning:")
+
+    owner.change(HUB, **retention(2))
+    assert check().startswith("Error:")
+
+    owner.change(HUB, **retention(12))
+    owner.change(QUEUE, autoDeleteOnIdle="P14D")
+    assert check().startswith("Error:")
+
+
+def test_a_topic_that_deletes_itself_stops_for_each_subscription(check, owner):
     owner.change(TOPIC, autoDeleteOnIdle="P14D")
-    assert {f"{BUS}/{path}" for path, _ in problems_in(check(), "Warning")} == {FILTERED, UNFILTERED}
+    assert {f"{BUS}/{path}" for path, _ in problems_in(check(), "Error")} == {FILTERED, UNFILTERED}
 
 
 def test_a_warning_does_not_hide_a_stop(check, owner):
-    owner.change(QUEUE, autoDeleteOnIdle="P14D", maxDeliveryCount=10)
+    owner.change(QUEUE, status="Disabled", maxDeliveryCount=10)
     assert len(problems_in(check(), "Error")) == 2
 
 
@@ -504,7 +528,7 @@ def test_the_printed_edit_ends_the_stop_and_lengthens_the_markers(check, owner, 
 
 def test_the_printed_command_turns_the_stop_into_a_warning(check, monkeypatch):
     stop = check()
-    monkeypatch.setenv("ALLOW_UNSET", stop.rpartition("azd env set ALLOW_UNSET ")[2])
+    monkeypatch.setenv("ALLOW_UNSET", shlex.split(stop.rpartition("azd env set ALLOW_UNSET ")[2])[0])
     warning = check()
     assert warning.startswith("Warning:")
     assert request_in(warning) == request_in(stop)

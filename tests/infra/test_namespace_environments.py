@@ -55,6 +55,7 @@ def test_the_guides_second_service_is_deployed_once_its_request_is_fulfilled(azu
 
     guide = path_of(GUIDE).read_text()
     first, second, _ = re.findall(r"(?s)```sh\n(.*?)```", guide)
+    first = first.replace("<address>", "billing@example.org")
     *preparation, up = map(unchained, first.replace("<project>", "billing").replace("<id>", BUS).splitlines())
     billing.run(*preparation)
     stop = billing.refusal(up)

@@ -241,9 +241,28 @@ def test_the_advice_widens_a_subscription_and_subjects_narrow_it_again_without_a
     assert (user.subscription.delivers, user.hook_warnings()) == (once_each("Placed Paid Shipped"), "")
 
 
-def test_several_subjects_for_an_unfiltered_subscription_can_leave_a_gap_without_the_reserved_rule(template):
-    seen = Subscription(deletes_default).provision(template, {"a": PLACED, "b": PAID})
-    assert seen[0] == once_each("Placed")
+@pytest.mark.parametrize("before", [{}, {"topology-default": ALL}, {"c": SHIPPED}])
+@pytest.mark.parametrize("after", [{"a": PLACED}, {"a": PLACED, "b": PAID}, {"$Default": PLACED, "b": PAID}])
+def test_provisioning_stops_until_new_rules_leave_no_gap(azure, subscription, template, before, after):
+    subscription.provision(template, before)
+    kept = subscription.delivers & once_each("Placed Paid" if "b" in after else "Placed")
+    Path("topology.json").write_text(json.dumps({"topics": {"events": {"subscriptions": {"audit": {"rules": after}}}}}))
+    azure.provisioned({}, outputs={"SERVICE_BUS_ID": TOPICS.removesuffix("/topics")})
+    check = import_module("preprovision").check_nothing_is_dropped
+
+    azure[RULES] = subscription.listing()
+    try:
+        check()
+    except SystemExit as stop:
+        assert len(kept) == 2
+        [name] = re.findall(
+            r"rule create .* --subscription-name audit --name (\S+) --filter-sql-expression 1=1", str(stop)
+        )
+        subscription.rules[name] = {"filterType": "SqlFilter", "sqlFilter": ALL}
+        azure[RULES] = subscription.listing()
+        check()
+
+    assert all(each >= kept for each in subscription.provision(template, after))
 
 
 def test_topology_warns_if_the_rules_leave_the_code_and_the_file_together(user):
