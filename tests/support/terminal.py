@@ -136,6 +136,11 @@ class Terminal:
 
     async def __call__(self, *arguments: object, times: int = 1) -> Run:
         self.file.write_text(json.dumps({"Values": self.settings}))
+        if arguments[:1] in (("status",), ("needs-a-person",)):
+            arguments += ("--without", "health")  # No app runs here.
+            for check, setting in (("logs", "APPLICATIONINSIGHTS_CONNECTION_STRING"), ("hubs", "EventHubConnection")):
+                if setting not in self.settings:
+                    arguments += ("--without", check)
         return await run("--app", self._app, "--settings", self.file, *arguments, times=times)
 
     async def json(self, *arguments: object, code: int = 0) -> Any:
