@@ -98,7 +98,7 @@ async def test_following_the_advice_applies_each_event_once(tmp_path, monkeypatc
         async with deployed(tmp_path, settings):
             assert (await follow(await cli("--settings", file, "status"))).code == 0
             await until_read(stack, services)
-            assert (await cli("--settings", file, "status")).code == 0
+            assert (await cli("--settings", file, "status", "--without", "logs")).code == 0
 
         total = await services.runtime.stores["meters"].read("m", "total")
         assert sorted(total.body["readings"]) == ["r1", "r2", "r3"]

@@ -313,7 +313,7 @@ async def shop(tmp_path, app_source):
         (machine.folder / ".python-version").write_text(VERSION)
         (machine.folder / "function_app.py").write_text(app_source)
         machine.cli("topology")
-        machine.azd.set(OPERATOR_GROUP_ID="operators")
+        machine.azd.set(OPERATOR_GROUP_ID="operators", ALERT_EMAIL="none")
         cli = f'#!/bin/sh\nAZURE_ENV_NAME=dev exec "{sys.executable}" -m shared.cli "$@"\n'
         machine.add_program("az", AZ)
         machine.add_program("idempotent-consumers", cli)

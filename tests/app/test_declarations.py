@@ -167,7 +167,7 @@ def test_names_come_from_the_source_and_handlers_are_returned_unchanged(app, req
     app.on_http("r/{id}", function_name="d", **required_options)(deposit)
     assert list(app.declarations.consumers) == ["q", "t/s", "h/$Default", "h/g", "r/{id}"]
     assert triggers(app)["c"]["consumerGroup"] == "g"
-    assert set(triggers(app)) == {"postponed", *"abcd"}
+    assert set(triggers(app)) == {"postponed", *"abcd", "purge_copies"}
 
 
 def test_publishes_and_effects_register_their_background_functions(required_options):
@@ -176,7 +176,7 @@ def test_publishes_and_effects_register_their_background_functions(required_opti
         "t", "s", sessions=True, publishes=[app.topic("e")], effects=[Effect(name="e")], **required_options
     )(deposit)
     found = triggers(app)
-    assert set(found) == {"deposit", "relay_accounts_outbox", "sweep_outbox", "reconcile_effects"}
+    assert set(found) == {"deposit", "relay_accounts_outbox", "sweep_outbox", "reconcile_effects", "purge_copies"}
     assert (
         found["deposit"].items()
         >= {"connection": "Bus", "isSessionsEnabled": True, "autoCompleteMessages": False}.items()
@@ -211,7 +211,7 @@ def test_registering_a_blueprint_adds_its_ordinary_functions_and_blocks_later_de
 def test_blueprints_of_one_app_share_a_relay(app):
     for name in "ab":
         app.register_functions(publisher(name, "c"))
-    assert set(triggers(app)) == {"a", "b", "relay_c_outbox", "sweep_outbox"}
+    assert set(triggers(app)) == {"a", "b", "relay_c_outbox", "sweep_outbox", "purge_copies"}
     assert set(app.runtime.relays["c"].outlets) == {"from-a", "from-b"}
 
 

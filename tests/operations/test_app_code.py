@@ -205,10 +205,11 @@ async def test_a_command_that_always_prints_json_prints_nothing_else(hotel, comm
         assert text in ran.err
 
 
-async def test_a_command_that_prints_text_leaves_the_apps_output_in_it(command):
+async def test_a_command_that_prints_text_keeps_the_apps_output_out_of_it(command):
     ran = await command("documents list rooms", FAST, options=())
 
-    assert ran.out.startswith("Importing the app.\nLogging to standard output.\n")
+    assert ran.err.startswith("Importing the app.\nLogging to standard output.\n")
+    assert ran.out == "No documents in rooms.\n"
 
 
 async def test_status_does_not_blame_a_query_of_the_logs_that_outlasts_the_first_peek(hotel, command, monkeypatch):

@@ -155,7 +155,7 @@ def test_a_schedule_in_an_app_setting_is_checked_once_it_is_known(environment, p
 
 
 def test_the_worker_only_warns_unless_the_app_is_strict(caplog):
-    assert len(with_route("admin/warned").get_functions()) == 1
+    assert with_route("admin/warned").get_functions()[0].get_function_name() == "suspect"
     assert "suspect: The route 'admin/warned'" in caplog.text
     with pytest.raises(LikelyMistake, match="tick: The schedule '24:00:00'"):
         with_timer("24:00:00", strict=True).get_functions()
@@ -210,7 +210,7 @@ async def test_a_queue_function_needs_no_injection_under_the_classic_worker(monk
     monkeypatch.setattr(SettlementConverter, "get_client", lambda: "client")
     app = IdempotentApp(database="bank")
     app.on_queue("deposits", container=container(app), partition="account")(suspect)
-    (function,) = app.get_functions()
+    function, _ = app.get_functions()
     assert list(inspect.signature(function.get_user_function()).parameters) == ["message"]
     await function.get_user_function()("message")
     assert (function.get_function_name(), calls) == ("suspect", [("message", "client")])

@@ -1,0 +1,132 @@
+"""Tests the daily purge of settled parked events and operators' originals, and what commands show afterwards."""
+
+import base64
+import random
+from datetime import UTC, datetime, timedelta
+from itertools import count
+
+import pytest
+from azure.core.exceptions import ServiceResponseError
+from azure.data.tables import TableClient
+from azure.data.tables.aio import TableClient as AsyncTableClient
+from azure.storage.blob import ContainerClient
+
+from shared.app.wiring.purging import purge_copies
+from shared.idempotency import TransientFailure
+from shared.parking.reading import ParkedRows, name_of
+from shared.parking.storage_account import API_VERSION, CONTAINER, ORIGINALS_TABLE, TABLE
+from tests.support.hotel import booking
+from tests.support.terminal import WHY
+
+MAIL = "erase.me@example.org"
+SMALL = booking("r1", mail=MAIL)
+LARGE = booking("r2", mail=MAIL, note=base64.b64encode(random.Random(1).randbytes(70_000)).decode())  # noqa: S311
+"""This needs a blob, and its original needs two rows."""
+
+
+@pytest.fixture
+def blobs(azurite):
+    with ContainerClient.from_connection_string(azurite, CONTAINER, api_version=API_VERSION) as container:
+        if container.exists():
+            container.delete_container()
+        yield container
+
+
+def rows_of(azurite, name):
+    with TableClient.from_connection_string(azurite, name) as table:
+        return list(table.list_entities())
+
+
+async def purge(hotel, days_later=500):
+    await purge_copies(hotel.services.runtime, datetime.now(UTC) + timedelta(days=days_later))
+
+
+async def discarded(hotel, body, id):
+    name = await hotel.park(body, id)
+    await hotel.cli.json("parked", "discard", name, *WHY)
+    return name
+
+
+async def names_and_times(hotel):
+    rows = ParkedRows(hotel.services.storage).all()
+    return [(name_of(row), row.state, row.parked_at, row.changed_at) async for row in rows]
+
+
+async def test_only_settled_content_is_purged_and_only_after_the_retention(hotel, azurite, blobs):
+    small = await discarded(hotel, SMALL, "small")
+    large = await discarded(hotel, LARGE, "large")
+    waiting = await hotel.park(LARGE, "waiting")
+    listed = await names_and_times(hotel)
+
+    await purge(hotel, days_later=27)
+    assert MAIL in (await hotel.cli("parked", "show", large, "--body")).out
+
+    await purge(hotel)
+    assert MAIL in (await hotel.cli("parked", "show", waiting, "--body")).out
+    assert len(list(blobs.list_blobs())) == 1
+    assert MAIL not in str(rows_of(azurite, TABLE))
+    assert [row["Data"] for row in rows_of(azurite, ORIGINALS_TABLE)] == [b""] * 3
+    assert await names_and_times(hotel) == listed
+
+    assert "purged" in await hotel.cli.json("parked", "show", small)
+    assert "purged" in (await hotel.cli.json("parked", "show", small, "--body", code=2))["error"]
+    assert "purged" in (await hotel.cli.json("audit", "show", large, code=2))["error"]
+    assert (await hotel.cli("explain", "large")).code == 0
+
+
+async def test_an_interrupted_purge_leaves_nothing_unreadable_and_the_next_one_finishes(
+    hotel, azurite, blobs, monkeypatch
+):
+    name = await discarded(hotel, LARGE, "large")
+    writes = count()
+
+    def failing_every_other(write):
+        async def wrapped(*arguments, **options):
+            if next(writes) % 2 == 0:
+                raise ServiceResponseError("The connection was dropped.")
+            return await write(*arguments, **options)
+
+        return wrapped
+
+    for method in ("update_entity", "upsert_entity"):
+        monkeypatch.setattr(AsyncTableClient, method, failing_every_other(getattr(AsyncTableClient, method)))
+
+    for _ in range(3):
+        with pytest.raises(TransientFailure):
+            await purge(hotel)
+        for command in (("parked", "show", name, "--body"), ("audit", "show", name)):
+            ran = await hotel.cli(*command)
+            assert ran.code == 0 or "purged" in ran.err
+
+    await purge(hotel)
+    assert [row["Data"] for row in rows_of(azurite, ORIGINALS_TABLE)] == [b""] * 2
+    assert list(blobs.list_blobs()) == []
+
+
+async def test_an_event_that_is_reopened_during_the_purge_keeps_its_body(hotel, azurite, blobs, monkeypatch):
+    name = await discarded(hotel, LARGE, "large")
+    update = AsyncTableClient.update_entity
+
+    async def reopen_first(*arguments, **options):
+        [row] = rows_of(azurite, TABLE)
+        del row["State"]
+        with TableClient.from_connection_string(azurite, TABLE) as table:
+            table.update_entity(row, "replace")
+        return await update(*arguments, **options)
+
+    monkeypatch.setattr(AsyncTableClient, "update_entity", reopen_first)
+    await purge(hotel)
+
+    assert len(list(blobs.list_blobs())) == 1
+    assert MAIL in (await hotel.cli("parked", "show", name, "--body")).out
+
+
+async def test_a_blob_without_a_row_is_deleted_only_when_it_is_old(hotel, blobs):
+    blobs.create_container()
+    blobs.upload_blob("partition/row/body", LARGE)
+
+    await purge(hotel, days_later=1)
+    assert len(list(blobs.list_blobs())) == 1
+
+    await purge(hotel)
+    assert list(blobs.list_blobs()) == []
