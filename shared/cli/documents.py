@@ -10,7 +10,7 @@ from ..operations.environment.cosmos_queries import MAX_RESULTS
 from ..operations.errors import Gaps
 from ..operations.steps import Step
 from .invocation import ExitCode
-from .operating import Operator, json_command, operator_command
+from .operating import Operator, operator_command
 
 _DEFAULT_LIMIT = 50
 
@@ -64,7 +64,7 @@ async def _list(operator: Operator, container: str, partition: str | None, body:
 @click.argument("container")
 @click.argument("partition")
 @click.argument("id")
-@json_command
+@operator_command
 async def _get(operator: Operator, container: str, partition: str, id: str) -> ExitCode:
     """Print one document as JSON. Exit code 1 if it does not exist."""
     services = operator.services

@@ -71,6 +71,14 @@ class Gaps:
                 self.errors.append(error)
             return ()
 
+    def extend(self, other: "Gaps") -> None:
+        """Add what a part of the report has collected."""
+        known = set(map(str, self.errors))
+        self.errors += [error for error in other.errors if str(error) not in known]
+        self.notes += [note for note in other.notes if note not in self.notes]
+        self.warnings += [warning for warning in other.warnings if warning not in self.warnings]
+        self.is_search_partial |= other.is_search_partial
+
     def note(self, text: str) -> None:
         if text not in self.notes:
             self.notes.append(text)

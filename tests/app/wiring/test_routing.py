@@ -135,7 +135,8 @@ async def test_each_type_reaches_its_own_handler_through_one_function(on, source
     assert await harness.send(source, BODY | {"cents": 1}, subject="Fee") == Processed(299)
     assert isinstance(await harness.redeliver("1"), Duplicate)
     assert [each.get_function_name() for each in app.get_functions()] == [
-        "events_ledger" if on == "subscription" else "ledger"
+        "events_ledger" if on == "subscription" else "ledger",
+        "purge_copies",
     ]
 
 
@@ -636,7 +637,10 @@ def test_a_delivered_type_needs_a_handler_if_versions_are_strict():
 def test_a_setting_that_disables_a_handler_by_its_own_name_is_reported(monkeypatch):
     monkeypatch.setenv("AzureWebJobs.withdrawn.Disabled", "true")
 
-    assert [each.get_function_name() for each in ledger(function_name="withdrawn").get_functions()] == ["withdrawn"]
+    assert [each.get_function_name() for each in ledger(function_name="withdrawn").get_functions()] == [
+        "withdrawn",
+        "purge_copies",
+    ]
     with pytest.raises(ValueError, match="has no effect"):
         ledger().get_functions()
     lenient = ledger(app=new_app(strict=False))

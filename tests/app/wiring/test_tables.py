@@ -32,14 +32,17 @@ def function_names(app):
 
 def test_a_table_needs_storage_and_a_purge_timer_but_no_cosmos_db(app):
     assert with_table(app).declarations.services == {Service.SERVICE_BUS, Service.STORAGE}
-    assert function_names(app) == ["notes", "purge_tables"]
+    assert function_names(app) == ["notes", "purge_tables", "purge_copies"]
 
 
 def test_independent_blueprints_each_have_a_purge_timer():
     plain = func.FunctionApp()
     for name in ("one", "two"):
         plain.register_functions(with_table(IdempotentBlueprint(topology=Topology()), name))
-    assert function_names(plain) == ["one", "purge_tables_one", "two", "purge_tables_two"]
+    assert function_names(plain) == [
+        *("one", "purge_tables_one", "purge_copies_one"),
+        *("two", "purge_tables_two", "purge_copies_two"),
+    ]
 
 
 def test_publishes_and_effects_are_refused(app):

@@ -6,6 +6,7 @@ import json
 import os
 import re
 import sys
+from contextlib import aclosing
 from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 from types import SimpleNamespace
@@ -25,6 +26,7 @@ from local.cosmos.service import Cosmos
 from local.service_bus import ServiceBus
 from shared.app import IdempotentApp, Runtime
 from shared.app.once.messages import to_park
+from shared.app.wiring.purging import purge_copies
 from shared.idempotency import Claims, Reason
 from shared.operations.environment.services import Services
 from shared.operations.environment.sources import Kind, Source, connected
@@ -199,6 +201,24 @@ async def stop(shop, name):
     [item] = (await shop.cli.json("effects", "list", code=1))["items"]
     assert f"effects resolve {item['name']} {name} --done RESULT" in json.dumps(key["next_step"])
     return item["name"], parked
+
+
+async def test_the_purge_keeps_the_message_and_the_original_of_a_stopped_key(shop):
+    key, _ = await stop(shop, "pay")
+    [parked] = (await shop.cli.json("parked", "list"))["messages"]
+    await shop.cli.json("parked", "discard", parked["name"], *WHY)
+
+    async def purge():
+        async with aclosing(Runtime(shop.app, shop.cli.settings)) as runtime:
+            await purge_copies(runtime, datetime.now(UTC) + timedelta(days=500))
+        commands = ("parked", "show", parked["name"], "--body"), ("audit", "show", parked["name"])
+        return [(await shop.cli(*command)).code for command in commands]
+
+    assert await purge() == [0, 0]
+    assert len((await shop.cli.json("effects", "list", code=1))["items"]) == 1
+
+    await shop.cli.json("effects", "resolve", key, "pay", "--done", "null", *WHY)
+    assert await purge() == [2, 2]
 
 
 async def test_every_stopped_key_is_listed_however_many_there_are(shop, monkeypatch):
