@@ -169,7 +169,7 @@ async def test_only_a_session_keeps_an_old_total_from_reaching_the_provider_last
         await verify(shop.app, [("orders", ORDER)], invariant=provider_has_the_newest_total, schedules=5)
 
 
-async def test_a_later_run_keeps_only_the_writes_outside_an_effects_function(shop):
+async def test_a_write_inside_an_effects_function_is_refused(shop):
     @shop.on("orders")
     async def order(message: dict, work):
         async def charge_and_record(idempotency_key):
@@ -182,7 +182,8 @@ async def test_a_later_run_keeps_only_the_writes_outside_an_effects_function(sho
 
     harness = shop.harness()
     await harness.send("orders", ORDER)
-    assert await ids(harness) == ["outside"]
+    assert await ids(harness) == []
+    assert [rejected.reason for rejected in harness.rejected()] == ["Unaccounted"]
 
 
 @pytest.mark.parametrize(

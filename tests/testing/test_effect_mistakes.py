@@ -58,7 +58,7 @@ async def test_changed_captured_values_need_a_key(harness_of, handler):
         await harness_of(handler).send("in", body())
 
 
-async def test_a_closure_that_only_logs_its_own_call_gets_the_first_result(harness_of):
+async def test_a_closure_that_only_logs_its_own_call_counts_as_an_equal_request(harness_of):
     async def handler(message: dict, work):
         async def pay(key):
             log.append(pay)
@@ -68,9 +68,9 @@ async def test_a_closure_that_only_logs_its_own_call_gets_the_first_result(harne
         return [await work.effect("pay", pay) for _ in range(2)]
 
     harness = harness_of(handler)
-    with pytest.warns(LikelyMistakeWarning, match="twice with equal values"):
-        first, second = (await harness.send("in", body())).result
-    assert (first, len(harness.calls())) == (second, 1)
+    with pytest.raises(ValueError, match="twice with equal values"):
+        await harness.send("in", body())
+    assert len(harness.calls()) == 1
 
 
 @pytest.mark.parametrize(

@@ -418,13 +418,6 @@ async def test_the_mention_does_not_fail_a_test_that_turns_warnings_into_errors(
     assert (outcomes, len(drops_in(shown))) == ([Processed(5), Processed(10)], 1)
 
 
-async def test_a_message_that_only_a_higher_tier_accepts_is_mentioned_once(recwarn):
-    harness = Harness(forwarding_app())
-    for _ in range(2):
-        await harness.send("in", body(text="x" * 300_000))
-    assert ["serviceBusTier" in str(each.message) for each in recwarn] == [True]
-
-
 @pytest.mark.parametrize(
     ("constraint", "accepted", "refused"),
     [

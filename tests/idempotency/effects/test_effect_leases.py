@@ -101,7 +101,7 @@ async def test_a_stalled_owner_meets_its_rewritten_claim(after, answer, result):
     bench = EffectBench()
 
     async def order(_, work):
-        receipt = await work.effect("charge", bench.call("ch", after=after))
+        receipt = await work.effect("charge", bench.call("ch", after=after), request="ch")
         await asyncio.sleep(700)
         return receipt
 

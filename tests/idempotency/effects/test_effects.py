@@ -274,7 +274,7 @@ async def test_effects_asked_for_at_once_are_performed_one_after_the_other() -> 
     bench, provider = Bench(), Provider(honours_keys=False)
 
     async def handle(_: dict[str, Any], work: UnitOfWork) -> Any:
-        return await asyncio.gather(*(work.effect(name, provider.charge) for name in ("charge", "ship", "charge")))
+        return await asyncio.gather(*(work.effect(name, provider.charge) for name in ("charge", "ship")))
 
     effects = (Effect(name="charge"), Effect(name="ship"))
     outcome = await bench.consumer(handler=handle, effects=effects, claims=LEASE).consume(delivery())

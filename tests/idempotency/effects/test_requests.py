@@ -6,7 +6,7 @@ import os
 import subprocess
 import sys
 from contextlib import suppress
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from datetime import timedelta
 from decimal import Decimal
 from functools import partial
@@ -26,7 +26,6 @@ from shared.idempotency import (
     lift_refusal,
     resolve_effect,
 )
-from shared.idempotency.diagnostics.mistakes import Mistakes
 from shared.idempotency.effects.requests import bound_digests, request_digest
 from tests.support.counter import delivery
 from tests.support.effect_bench import EffectBench, ending, virtual_time
@@ -37,13 +36,13 @@ DAY = timedelta(days=1)
 class Payout(EffectBench):
     """Pays out `cents`, which changes between deliveries as a balance would. The handler catches every exception."""
 
-    def __init__(self, *, explicit=True, strict=False, before=(), after=(), **declared):
+    def __init__(self, *, explicit=True, before=(), after=(), **declared):
         super().__init__()
         self.cents, self.explicit, self.can_finish = 100, explicit, False
-        self.mistakes, self._before, self._after = Mistakes(strict=strict), list(before), list(after)
+        self._before, self._after = list(before), list(after)
         if declared.pop("can_look_up", False):
             declared["look_up"] = self.look_up
-        self.payer = replace(self.running(self._handle, **declared), mistakes=self.mistakes)
+        self.payer = self.running(self._handle, **declared)
 
     async def _pay(self, cents, key):
         return await self.call(cents, before=self._before, after=self._after)(key)
@@ -68,14 +67,14 @@ class Payout(EffectBench):
         return await self.payer.consume(delivery())
 
 
-ENFORCED = pytest.mark.parametrize("mode", [{}, {"explicit": False, "strict": True}], ids=["explicit", "strict"])
+ENFORCED = pytest.mark.parametrize("mode", [{}, {"explicit": False}], ids=["explicit", "captured"])
 
 
 @ENFORCED
 @virtual_time
 async def test_a_result_is_replayed_for_the_same_request(mode):
     payout = Payout(**mode)
-    assert (await payout.again_with(100), payout.done, payout.mistakes.reported) == (Processed(100), [100], {})
+    assert (await payout.again_with(100), payout.done) == (Processed(100), [100])
 
 
 @ENFORCED
@@ -156,18 +155,20 @@ async def test_an_operator_can_close_the_message():
 
 
 @virtual_time
-async def test_changed_bound_values_are_only_reported_by_default():
+async def test_changed_bound_values_are_named_with_the_remedy():
     payout = Payout(explicit=False)
-    assert await payout.again_with(150) == Processed(100)
-    (report,) = payout.mistakes.reported
-    assert "(argument 1)" in report
-    assert "request=" in report
+    outcome = await payout.again_with(150)
+    assert "(changed: argument 1)" in outcome.description
+    assert "request=" in outcome.description
+
+    payout.explicit = True
+    assert (await payout.operate(lift_refusal), payout.done) == (Processed(100), [100])
 
 
 @pytest.mark.parametrize("explicit", [True, False])
 @virtual_time
 async def test_adding_or_removing_the_request_strands_no_claim(explicit):
-    payout = Payout(explicit=explicit, strict=True)
+    payout = Payout(explicit=explicit)
     with pytest.raises(TransientFailure):
         await payout.payer.consume(delivery(), patience=0)
     payout.explicit, payout.can_finish = not explicit, True
@@ -265,7 +266,7 @@ async def test_a_loop_over_different_requests_needs_keys():
 @pytest.mark.parametrize("request_", [None, 5])
 @pytest.mark.parametrize("rebuild", [partial, lambda call: call], ids=["new callable", "same callable"])
 @virtual_time
-async def test_a_loop_over_equal_items_fails_under_strict_even_if_caught(request_, rebuild):
+async def test_a_loop_over_equal_items_fails_even_if_caught(request_, rebuild):
     bench = EffectBench()
     charge = bench.call("ch")
 
@@ -275,14 +276,15 @@ async def test_a_loop_over_equal_items_fails_under_strict_even_if_caught(request
                 await work.effect("charge", rebuild(charge), request=request_)
 
     with pytest.raises(LikelyMistake, match="key=item"):
-        await replace(bench.running(pay), mistakes=Mistakes(strict=True)).consume(delivery(), patience=0)
+        await bench.running(pay).consume(delivery(), patience=0)
+    assert (bench.done, len(await bench.listed())) == (["ch"], 1)
 
 
 @pytest.mark.parametrize("explicit", [True, False])
 @pytest.mark.parametrize("failure", [TransientFailure("504"), NotPerformed("429"), Refused("no")], ids=repr)
 @virtual_time
 async def test_a_retry_loop_is_no_mistake(explicit, failure):
-    bench, mistakes = EffectBench(), Mistakes(strict=True)
+    bench = EffectBench()
     calls = {"charge": bench.call("charge"), "ship": bench.call("ship", before=[failure])}
 
     async def order(_, work):
@@ -291,9 +293,8 @@ async def test_a_retry_loop_is_no_mistake(explicit, failure):
                 return [await work.effect(name, partial(calls[name]), request=explicit or None) for name in calls]
         return "refused"
 
-    outcome = await replace(bench.running(order, keys_honoured_for=DAY), mistakes=mistakes).consume(delivery())
+    outcome = await bench.running(order, keys_honoured_for=DAY).consume(delivery())
     assert outcome == Processed("refused" if isinstance(failure, Refused) else ["charge", "ship"])
-    assert mistakes.reported == {}
 
 
 @virtual_time
@@ -366,7 +367,7 @@ class Order(BaseModel):
 
 @virtual_time
 async def test_clients_and_values_that_a_call_changes_are_not_reported():
-    bench, mistakes, log, outages = EffectBench(), Mistakes(strict=True), [], [TransientFailure("later")] * 2
+    bench, log, outages = EffectBench(), [], [TransientFailure("later")] * 2
 
     async def charge(*arguments):
         log.append(arguments[-1])
@@ -378,8 +379,8 @@ async def test_clients_and_values_that_a_call_changes_are_not_reported():
         if outages:
             raise outages.pop()
 
-    assert await replace(bench.running(pay), mistakes=mistakes).consume(delivery()) == Processed(None)
-    assert (len(log), mistakes.reported) == (1, {})
+    assert await bench.running(pay).consume(delivery()) == Processed(None)
+    assert len(log) == 1
 
 
 def nested(cents):

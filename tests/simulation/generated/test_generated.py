@@ -7,8 +7,9 @@ from .oracle import Violation
 from .planted import PLANTED
 from .world import World
 
-# Seed 686 exposes a takeover that ignores clock skew. The last two have commits that start and end simultaneously.
-SEEDS = (*range(400), 686, 56887, 61355)
+# Seed 608 exposes a call that outlives its handler, and 686 a takeover that ignores clock skew.
+# The last two have commits that start and end simultaneously.
+SEEDS = (*range(400), 608, 686, 56887, 61355)
 FAULTS = {
     "unavailable",
     "slow",

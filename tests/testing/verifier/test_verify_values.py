@@ -52,25 +52,11 @@ def by_closure(work, balance):
     return work.effect("pay", lambda key: transfer(balance["cents"], key))
 
 
-@pytest.mark.parametrize(
-    ("call", "strict", "expected"),
-    [
-        (by_argument, False, "A calls 'pay': argument 1 is 100, expected 150"),
-        (by_request, False, "another request"),
-        (by_closure, True, "again with other values"),
-    ],
-)
-async def test_a_payout_of_an_outdated_balance_fails(call, strict, expected):
-    report = await failure(payout_app(call, strict=strict), **PAYOUT)
-    assert expected in report
+@pytest.mark.parametrize("call", [by_argument, by_request, by_document, by_closure])
+async def test_a_payout_of_an_outdated_balance_fails(call):
+    report = await failure(payout_app(call), **PAYOUT)
+    assert "another request" in report
     assert "CRASHES" not in report
-
-
-@pytest.mark.parametrize("call", [by_document, by_closure])
-async def test_a_captured_document_that_changes_is_only_mentioned(call):
-    with pytest.warns(LikelyMistakeWarning, match="again with other values"):
-        (warning,) = (await verify(payout_app(call), **PAYOUT, schedules=0)).warnings
-    assert "again with other values" in warning
 
 
 async def test_an_argument_outside_the_explicit_request_may_change():
@@ -112,15 +98,15 @@ def ticking_after_the_first_run():
         ticking_after_the_first_run(),
     ],
 )
-async def test_times_and_random_values_in_requests_and_results_pass(value, recwarn):
+async def test_times_and_random_values_in_arguments_and_results_pass(value, recwarn):
     async def handler(message: dict, work):
         await asyncio.sleep(1)
-        await work.effect("pay", partial(transfer, message["cents"], note=value(work)))
+        await work.effect("pay", partial(transfer, message["cents"], note=value(work)), request=message)
         return {"balance": await deposit(message, work), "note": value(work)}
 
     result = await verify(queue_app(handler, effects=[Effect(name="pay")]), TWO, schedules=10)
     assert not [each for each in result.warnings if "outdated" in each]
-    assert [each.message for each in recwarn if "again with other values (note)" not in str(each.message)] == []
+    assert not recwarn
 
 
 def ticket_app(*, strict=False, guarded=False):
