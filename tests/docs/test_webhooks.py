@@ -28,7 +28,8 @@ def event_grid(harness, n, copy, amount=5, other=None, url=None):
 def stripe(harness, n, copy, amount=5, secret=b"secret", other=None):
     invoice = {"id": f"in_{n}", "customer": "a", "currency": "usd", "amount_paid": amount * 100}
     data = {"object": invoice | {"hosted_invoice_url": f"/{copy}"}}
-    body = json.dumps(other or {"id": f"evt_{n}_{copy}", "type": "invoice.paid", "data": data}).encode()
+    event = other or {"id": f"evt_{n}_{copy}", "type": "invoice.paid", "data": data}
+    body = json.dumps({"livemode": True} | event).encode()
     now = int(harness.now.timestamp())
     signature = hmac.digest(secret, b"%d.%b" % (now, body), "sha256").hex()
     return harness.request("POST", "webhooks/stripe", body, headers={"Stripe-Signature": f"t={now},v1={signature}"})
@@ -117,11 +118,14 @@ async def test_a_rejection_names_the_missing_partition_field():
     assert ["'data.object.customer' is missing" in each.description for each in harness.rejected()] == [True]
 
 
-@pytest.mark.parametrize(("currency", "amounts", "reasons"), [("usd", ["19.99"], []), ("jpy", [], ["Refused"])])
-async def test_only_an_invoice_in_dollars_is_credited(currency, amounts, reasons):
+@pytest.mark.parametrize(
+    ("currency", "is_live", "amounts", "reasons"),
+    [("usd", True, ["19.99"], []), ("jpy", True, [], ["Refused"]), ("usd", False, [], ["Refused"])],
+)
+async def test_only_a_live_invoice_in_dollars_is_credited(currency, is_live, amounts, reasons):
     harness = harness_for(stripe)
     invoice = {"id": "in_1", "customer": "a", "currency": currency, "amount_paid": 1999}
-    await stripe(harness, 0, 0, other={"type": "invoice.paid", "data": {"object": invoice}})
+    await stripe(harness, 0, 0, other={"type": "invoice.paid", "livemode": is_live, "data": {"object": invoice}})
 
     assert [each["amount"] for each in await harness.documents("wallets")] == amounts
     assert [each.reason for each in harness.rejected()] == reasons

@@ -1,6 +1,7 @@
 """Tests which messages are treated as duplicates, and how many store round trips the check takes."""
 
 import asyncio
+import json
 from dataclasses import replace
 
 import pytest
@@ -15,6 +16,7 @@ from shared.idempotency import (
     Header,
     Ignore,
     Include,
+    LikelyMistake,
     Malformed,
     NoStableKey,
     Processed,
@@ -204,26 +206,39 @@ async def test_only_the_declared_fields_are_compared(fingerprint, first, second,
 
 
 @pytest.mark.parametrize(
-    ("fingerprint", "items", "warning"),
+    ("fingerprint", "items", "path"),
     [
-        (Include("shop", "/items/0/paid"), [{"paid": True}], "/items/0/paid in Include"),
-        (Include("items.0.paid"), [{"paid": True}], "/items/0/paid in Include"),
-        (Ignore("/items/0/at"), [{"at": 1}], "/items/0/at in Ignore"),
-        (Ignore("/items/sizes/1"), [{}, {"sizes": [7, 8]}], "/items/sizes/1 in Ignore"),
-        (Include("shop", "/items/paid"), [{"paid": True}], None),
-        (Ignore("/items/52"), [{}, {"52": "a field with a numeric name"}], None),
-        (Ignore("/items/52"), [[{"52": "in a nested array"}]], None),
-        (Ignore("/items/52"), [], None),
-        (Ignore("/items/0/at"), {"1": {"at": 1}}, None),
+        (Include("shop", "/items/0/paid"), [{"paid": True}], "/items/0/paid"),
+        (Include("items.0.paid"), [{"paid": True}], "/items/0/paid"),
+        (Include("/items/sizes/1"), [{}, {"sizes": [7, 8]}], "/items/sizes/1"),
     ],
 )
-async def test_an_array_index_in_a_path_gets_one_warning(fingerprint, items, warning):
+async def test_an_array_index_in_include_fails_the_message(fingerprint, items, path):
+    receiver = Receiver(fingerprint=fingerprint)
+    message = Delivery(source="q", message_id="m", body=json.dumps({"shop": "s1", "items": items}).encode())
+
+    with pytest.raises(LikelyMistake, match=f"{path} in Include.*Leave the index out"):
+        await receiver.consumer.consume(message, patience=0)
+    assert receiver.processed == []
+
+
+@pytest.mark.parametrize(
+    ("fingerprint", "items"),
+    [
+        (Include("shop", "/items/paid"), [{"paid": True}]),
+        (Include("/items/52"), [{}, {"52": "a field with a numeric name"}]),
+        (Include("/items/52"), [[{"52": "in a nested array"}]]),
+        (Include("/items/52"), []),
+        (Include("/items/0/at"), {"1": {"at": 1}}),
+        (Ignore("/items/0/at"), [{"at": 1}]),
+    ],
+)
+async def test_a_path_that_cannot_hide_a_difference_is_accepted(fingerprint, items):
     receiver = Receiver(fingerprint=fingerprint)
     with logged_warnings() as warnings:
         outcomes = [await receiver.send({"shop": "s1", "items": items}) for _ in range(2)]
 
-    assert outcomes == ["Processed", "Duplicate"]
-    assert [warning in text and "Leave the index out" in text for text in warnings] == ([True] if warning else [])
+    assert (outcomes, warnings) == (["Processed", "Duplicate"], [])
 
 
 @pytest.mark.parametrize(
@@ -281,7 +296,7 @@ def harness_with(identity, message_type=dict):
         ("number", dict, {"Number": "1"}, "for 'number'."),
         ("number", dict, {"number": ""}, "for 'number'."),
         ("number", dict, {"number": []}, "for 'number'."),
-        ("number", Invoice, {"Number": "1"}, "for 'number'."),
+        ("number", Invoice, {"no": "1"}, "for 'number'."),
         (("year", "number"), dict, {}, "for 'year' and 'number'."),
         (("year", "number"), dict, {"year": 0}, "for 'number'."),
         (BodyField("number"), dict, {"number": ""}, "for body field 'number'."),

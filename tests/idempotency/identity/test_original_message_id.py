@@ -7,7 +7,6 @@ import pytest
 
 from shared.app import IdempotentApp
 from shared.idempotency import Delivery, DeliveryEnded, Replace, State, TransientFailure, UnitOfWork
-from shared.idempotency.diagnostics.mistakes import warn_once
 from shared.operations.failed_messages.edits import Edit
 from shared.operations.failed_messages.identification import deliveries_of
 from shared.operations.failed_messages.prediction import Advice, predict
@@ -15,32 +14,17 @@ from shared.testing import Harness
 from shared.transports.cloud_events import deliveries_in
 from shared.transports.resubmission import as_first_sent, producer_properties, sent_again
 from shared.transports.service_bus import QueueConsumer
-from tests.support.receiver import Receiver, event
+from tests.support.receiver import Receiver
 
 RESEND = {"originalMessageId": "d1"}
 STATES = [None, True, False]
 
 
-@pytest.fixture(autouse=True)
-def _forget_warnings():
-    warn_once.cache_clear()
-
-
-@pytest.mark.parametrize(
-    ("trusted", "outcome", "warnings"), [(None, "Processed", 1), (True, "Duplicate", 0), (False, "Processed", 0)]
-)
-async def test_the_option_decides_whether_a_resend_is_a_duplicate(caplog, trusted, outcome, warnings):
+@pytest.mark.parametrize(("trusted", "outcome"), [(None, "Processed"), (True, "Duplicate"), (False, "Processed")])
+async def test_the_option_decides_whether_a_resend_is_a_duplicate(caplog, trusted, outcome):
     receiver = Receiver(trust_original_message_id=trusted)
     await receiver.send({}, "d1")
     assert [await receiver.send({}, id, properties=RESEND) for id in ("r1", "r2")] == [outcome] * 2
-    assert caplog.text.count("trust_original_message_id=True") == warnings
-
-
-async def test_no_warning_where_the_option_would_change_nothing(caplog):
-    receiver, first = Receiver(), Delivery(source="q", message_id="d1", body=b"{}")
-    await receiver.send({}, "d1", properties=RESEND)
-    await receiver.send({}, "resubmitted-1", properties=sent_again(first, "q", "c"))
-    await receiver.send(event(), "r1", properties=RESEND)
     assert caplog.text == ""
 
 

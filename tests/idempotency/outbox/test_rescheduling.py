@@ -1,4 +1,4 @@
-"""A message that is a duplicate of its own cause is reported, and a true copy of a message never is."""
+"""A message that is a duplicate of its own cause is rejected, and a true copy of a message never is."""
 
 from datetime import timedelta
 
@@ -6,15 +6,15 @@ import pytest
 
 from shared.app import IdempotentApp
 from shared.idempotency import Duplicate, Processed, Reason
-from shared.testing import Harness, LikelyMistakeWarning
+from shared.testing import Harness
 
 JOB = {"job": "j1", "shard": "a"}
-WARNING = "counts as a duplicate and never runs"
+CAUSE = "counts as a duplicate and never runs"
 
 
-def polling(*, strict=True, then=JOB, delay=timedelta(minutes=15), hub=False, sent=None, **options):
+def polling(*, then=JOB, delay=timedelta(minutes=15), hub=False, sent=None, **options):
     """Return a harness whose consumer publishes `then` to its own source on its first run, and the list of runs."""
-    app, runs = IdempotentApp(database="shop", strict=strict), []
+    app, runs = IdempotentApp(database="shop", strict=False), []
     checks, on = (app.event_hub("checks"), app.on_event_hub) if hub else (app.queue("checks"), app.on_queue)
     jobs = app.container("jobs", partition_key="/shard")
 
@@ -27,14 +27,6 @@ def polling(*, strict=True, then=JOB, delay=timedelta(minutes=15), hub=False, se
     return Harness(app), runs
 
 
-async def test_by_default_it_stays_a_duplicate_with_a_warning(caplog):
-    harness, _ = polling(strict=False)
-    await harness.send("checks", JOB)
-    with pytest.warns(LikelyMistakeWarning, match="Consumer 'checks' published"):
-        await harness.advance(timedelta(hours=1))
-    assert (harness.rejected(), caplog.text.count(WARNING)) == ([], 1)
-
-
 @pytest.mark.parametrize(
     "options",
     [
@@ -45,7 +37,7 @@ async def test_by_default_it_stays_a_duplicate_with_a_warning(caplog):
         {"delay": None, "hub": True},
     ],
 )
-async def test_a_strict_app_rejects_it(options):
+async def test_a_duplicate_of_its_cause_is_rejected(options):
     harness, _ = polling(**options)
     assert await harness.send("checks", JOB) == Processed(None)
     await harness.advance(timedelta(days=21))
@@ -60,7 +52,7 @@ async def test_a_cloud_event_that_is_published_again_is_noticed():
     harness, _ = polling(then=event)
     await harness.send("checks", event)
     await harness.advance(timedelta(hours=1))
-    assert [WARNING in each.description for each in harness.rejected()] == [True]
+    assert [CAUSE in each.description for each in harness.rejected()] == [True]
 
 
 @pytest.mark.parametrize(
