@@ -92,13 +92,13 @@ async def test_a_write_outside_the_unit_of_work_is_reported():
     assert "A document in accounts/log is unexpected" in await failure(app, ignore=["id"])
 
 
-async def test_a_swallowed_failure_is_reported():
+async def test_a_swallowed_failure_of_a_repeatable_call_is_reported():
     async def handler(message: dict, work):
         with suppress(Exception):
             await work.effect("charge", real_call)
             await deposit(message, work)
 
-    assert "REQUEST IS LOST" in await failure(queue_app(handler, effects=CHARGE))
+    assert "REQUEST IS LOST" in await failure(queue_app(handler, effects=[Effect(name="charge", repeatable=True)]))
 
 
 async def test_a_failure_that_needs_two_crashes_is_found_at_random_and_shortened():
