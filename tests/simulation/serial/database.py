@@ -3,6 +3,7 @@
 import asyncio
 
 from shared.idempotency import CommitConflict, Create, Doubtful, TransientFailure
+from shared.idempotency.storage.store import SeparateReads
 from shared.stores.memory import MemoryStore
 from tests.support.effect_bench import LoopClock
 
@@ -44,7 +45,7 @@ class Database:
         self._history.documents[len(self._history.commits)] = {
             id: {name: value for name, value in document.body.items() if name != "partition"}
             for id, document in documents.items()
-            if "marker" not in document.body
+            if not id.startswith("marker-")
         }
         return etags
 
@@ -56,7 +57,7 @@ class Connection:
 
     def __init__(self, world, name):
         self._world, self._database, self._name = world, world.database, name
-        self._is_strong = world.scenario.consistency == "Strong"
+        self._is_strong = world.scenario.consistency != "Session"
         self._session = 1
 
     async def read(self, partition, id, *, bookmark=None):
@@ -64,6 +65,8 @@ class Connection:
         return documents.get(id)
 
     async def read_many(self, partition, ids, *, bookmark=None):
+        if self._world.scenario.consistency == "Table":
+            return await self._read_separately(partition, ids)
         documents = await self._read("reads", [id[:12] for id in ids], bookmark)
         return {id: documents[id] for id in ids if id in documents}
 
@@ -94,6 +97,10 @@ class Connection:
             raise response
         self._session = max(self._session, version)
         return response
+
+    async def _read_separately(self, partition, ids):
+        """Read in reverse, because the requests of a table can be answered in any order."""
+        return SeparateReads({id: document for id in reversed(ids) if (document := await self.read(partition, id))})
 
     async def _apply(self, operations):
         await self._travel()

@@ -1,8 +1,10 @@
-"""Judges a history by running its programs one at a time, in the order of their markers. Uses no code of the library.
+"""Judges a history by running its programs one at a time. Uses no code of the library.
 
-State number n is the model's documents after the first n committed messages.
+A commit can count as having happened before an earlier one, so the oracle searches for an order that gives every
+committed result and the final documents. State number n is the store's documents after the first n committed messages.
 """
 
+import json
 from contextlib import suppress
 from dataclasses import dataclass, field
 
@@ -35,10 +37,10 @@ class Model:
     def __init__(self, documents):
         self.documents = dict(documents)
 
-    async def get(self, id, for_update=False):
+    async def get(self, id):
         return self.documents.get(id)
 
-    async def find(self, where, for_update=False):
+    async def find(self, where):
         return [document for _, document in sorted(self.documents.items()) if where.items() <= document.items()]
 
     def create(self, document):
@@ -65,26 +67,59 @@ class Model:
 
 async def check(scenario: Scenario, history: History) -> None:
     """Raises `Violation`."""
-    states = await _replay(scenario.programs, history)
+    messages = [message for message, _ in history.commits]
+    require(len(set(messages)) == len(messages), f"a message committed twice in {messages}")
+
+    final = history.documents[len(messages)]
+    has_order = await _has_serial_order(scenario.programs, INITIAL, history.commits, final, tried=set())
+    require(has_order, f"no serial order of {history.commits} gives those results and leaves {final}")
+
     for invocation in history.invocations:
-        await _check_outcomes(scenario.programs, history, states, invocation)
+        await _check_outcomes(scenario.programs, history, invocation)
     for batch in scenario.batches:
         _check_batch(list(batch.programs), history)
 
 
-async def _replay(programs, history):
-    states = [INITIAL]
-    for message, result in history.commits:
-        model = Model(states[-1])
-        expected = await model.process(message, programs[message])
-        require(expected == ("Processed", result), f"{message} committed {result}, but the model gives {expected}")
-        stored = history.documents.get(len(states), model.documents)
-        require(stored == model.documents, f"{message} left {stored}, but the model has {model.documents}")
-        states.append(model.documents)
-    return states
+async def _has_serial_order(programs, state, commits, final, tried):
+    if not commits:
+        return state == final
+
+    attempt = json.dumps(state, sort_keys=True), tuple(message for message, _ in commits)
+    if attempt in tried:
+        return False
+    tried.add(attempt)
+
+    for position, commit in enumerate(commits):
+        after = await _replay(programs, state, [commit])
+        others = commits[:position] + commits[position + 1 :]
+        if after is not None and await _has_serial_order(programs, after, others, final, tried):
+            return True
+    return False
 
 
-async def _check_outcomes(programs, history, states, invocation):
+async def _replay(programs, state, commits):
+    """Return the documents after these commits, or None if the model gives one of them another result."""
+    model = Model(state)
+    for message, result in commits:
+        if await model.process(message, programs[message]) != ("Processed", result):
+            return None
+    return model.documents
+
+
+async def _states_at(number, programs, history, invocation):
+    """Return the documents on which a message can be rejected directly after this many committed messages.
+
+    A message in a group sees the writes of the members before it, on top of the documents that the fence confirmed.
+    """
+    states = [history.documents[number]] if number in history.documents else []
+
+    earlier = [stored for stored in history.documents if invocation.first_state <= stored < number]
+    for stored in earlier:
+        states.append(await _replay(programs, history.documents[stored], history.commits[max(earlier) : number]))
+    return [state for state in states if state is not None]
+
+
+async def _check_outcomes(programs, history, invocation):
     """Place each message as early as possible after the one before it, which leaves the most room for the next."""
     order = [message for message, _ in history.commits]
     earliest = invocation.first_state
@@ -100,10 +135,13 @@ async def _check_outcomes(programs, history, states, invocation):
         latest = invocation.last_state
         if message in order:
             latest = min(latest, order.index(message))  # from then on, it is a duplicate
-        possible = [await Model(state).process(message, programs[message]) for state in states[earliest : latest + 1]]
-        if outcome not in possible:
-            raise Violation(f"{message} ended as {outcome}, but states {earliest} to {latest} give {possible}")
-        earliest += possible.index(outcome)
+        for number in range(earliest, latest + 1):
+            states = await _states_at(number, programs, history, invocation)
+            if outcome in [await Model(state).process(message, programs[message]) for state in states]:
+                earliest = number
+                break
+        else:
+            raise Violation(f"{message} ended as {outcome}, which none of the states {earliest} to {latest} gives")
 
 
 def _check_batch(messages, history):

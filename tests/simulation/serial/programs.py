@@ -1,7 +1,6 @@
-"""Random handlers that keep the documented rules for serializability, and the scenario in which they run.
+"""Random handlers, and the scenario in which they run.
 
-A handler writes or guards whatever its decisions depend on. It guards the hotel before it finds, adds or removes a
-hold. Choice 0 is always the simplest.
+No handler passes `for_update=True`, or reads a lock before a query. Choice 0 is always the simplest.
 """
 
 from dataclasses import dataclass
@@ -10,20 +9,18 @@ from itertools import combinations
 
 from shared.testing.verifier.choices import Choices
 
-HOTEL = "hotel"
 ACCOUNTS = ("a", "b")
 HOLDS = ("x", "y")
 HELD = {"status": "held"}
 INITIAL = {
-    HOTEL: {"id": HOTEL, "value": 0},
     "a": {"id": "a", "value": 0},
     "x": {"id": "x", "value": 0, **HELD},
 }
 _CONSUMERS = (("queue",) * 2, ("queue",) * 6, ("hub",), ("hub",), ("hub", "queue", "queue"), ("hub",) * 3)
 _QUERIES = ("count", "count", "find")
 _WRITES = ("update", "update", "toggle", "toggle", "toggle", "overwrite", "overwrite", "create")
-_CENSUS = (("guard", HOTEL), ("count", HELD), ("overwrite", "census"))
-"""A handler whose result only the guard on the hotel protects."""
+_CENSUS = (("count", HELD), ("overwrite", "census"))
+"""A handler that has no condition on any document."""
 _EXITS = ("Refused", "Refused", "Stale", "Processed")
 _PAUSES = (0, 0, 0.01, 0.06, 0.255)
 """Seconds. The last ends just after the handler has lost its turn, while its group is being committed."""
@@ -65,7 +62,7 @@ def among(choices: Choices, options):
 
 
 def draw(choices: Choices) -> Scenario:
-    consistency = among(choices, ("Strong", "Session"))
+    consistency = among(choices, ("Strong", "Session", "Table"))
     instances = among(choices, (1, 1, 2, 3))
     # A scenario with few documents or one kind of consumer reaches rare races more often than an even mix.
     ids = among(choices, (ACCOUNTS, HOLDS, HOLDS, ACCOUNTS + HOLDS))
@@ -87,8 +84,8 @@ def draw(choices: Choices) -> Scenario:
 def _draw_writer(choices, ids):
     """A quick handler that changes one or two documents."""
     changed = among(choices, [*combinations(ids, 1), *combinations(ids, 2)])
-    guard = () if ids == ACCOUNTS else (("guard", HOTEL),)
-    return (*guard, *((among(choices, ("toggle", "overwrite")), id) for id in changed))
+    reads = among(choices, ((), (), *((("read", id),) for id in ids)))
+    return (*reads, *((among(choices, ("toggle", "overwrite")), id) for id in changed))
 
 
 def _draw_hub_batch(choices, ids):
@@ -102,7 +99,7 @@ def _draw_hub_batch(choices, ids):
 
 
 def _draw_onlooker(choices, ids):
-    """A handler that reads without a guard, and does not depend on what it has read."""
+    """A handler that does not depend on what it has read."""
     glances = [("glance", id) for id in ids]
     reads = among(choices, (glances[:1], glances, glances, [("browse", HELD)]))
     writes = among(choices, ([], [("overwrite", "last-view")]))
@@ -110,17 +107,13 @@ def _draw_onlooker(choices, ids):
 
 
 def _draw_program(choices, ids):
-    verbs = ("guard", "guard", "guard", *_WRITES, *(() if ids == ACCOUNTS else _QUERIES))
+    verbs = ("read", "read", "read", *_WRITES, *(() if ids == ACCOUNTS else _QUERIES))
     statements, written = [], set()
     for _ in range(among(choices, (1, 2, 3, 4))):
         verb, id = among(choices, verbs), among(choices, ids)
         if id in written and verb in _WRITES:
             continue  # the library refuses some second writes, such as a delete after a blind upsert
-        is_query = verb in _QUERIES
-        changes_matches = id in HOLDS and verb in ("toggle", "overwrite", "create")
-        if (is_query or changes_matches) and ("guard", HOTEL) not in statements:
-            statements.append(("guard", HOTEL))
-        statements.append((verb, HELD if is_query else id))
+        statements.append((verb, HELD if verb in _QUERIES else id))
         if verb == "create":
             break  # if the document exists, only the commit finds out
         if verb in _WRITES:
@@ -149,12 +142,12 @@ async def run(message: str, program: Program, work, pause) -> tuple[str, list[in
                 await work.get(argument)
             case "browse":
                 await work.find(argument)
-            case "guard":
-                seen.append(_value_of(await work.get(argument, for_update=True)))
+            case "read":
+                seen.append(_value_of(await work.get(argument)))
             case "count":
                 seen.append(len(await work.find(argument)))
             case "find":
-                seen.extend(map(_value_of, await work.find(argument, for_update=True)))
+                seen.extend(map(_value_of, await work.find(argument)))
             case "overwrite":
                 work.upsert(_document(argument, value))
             case "create":
@@ -164,8 +157,6 @@ async def run(message: str, program: Program, work, pause) -> tuple[str, list[in
                 seen.append(_value_of(document))
                 if document:
                     work.replace(document | {"value": document["value"] + value})
-                else:
-                    await work.get(argument, for_update=True)
             case "toggle":
                 document = await work.get(argument)
                 seen.append(_value_of(document))
