@@ -19,6 +19,7 @@ MEASUREMENTS = {
     "messages": "--messages 60 --rounds 15",
     "deployed": "--messages 100 --batches 10 --rounds 3",
     "traffic": "--messages 300 --rounds 2",
+    "isolation": "",
     "relay_latency": "--messages 20",
     "relay_rate": "--rounds 3",
     "memory": "--messages 50000",

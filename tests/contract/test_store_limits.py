@@ -1,6 +1,5 @@
 """Tests that every store rejects data that is too large, could not be read back, or would be read back changed."""
 
-import re
 from contextlib import nullcontext
 
 import pytest
@@ -117,10 +116,10 @@ async def test_a_document_of_129_levels_is_stored_or_refused_for_its_depth(subje
 
 
 @pytest.mark.parametrize(
-    ("publishes", "levels", "warnings"), [(True, 60, 0), (True, 61, 1), (True, 128, 1), (False, 128, 0)]
+    ("publishes", "levels", "is_stored"), [(True, 60, True), (True, 61, False), (False, 128, True)]
 )
-async def test_a_document_that_can_stop_the_relay_is_stored_with_a_warning(
-    database: Database, cosmos: Subject, caplog: pytest.LogCaptureFixture, publishes: bool, levels: int, warnings: int
+async def test_a_document_that_can_stop_the_relay_is_refused(
+    database: Database, cosmos: Subject, publishes: bool, levels: int, is_stored: bool
 ) -> None:
     app = IdempotentApp(database="retail")
     orders = app.container("orders", partition_key="/orderId")
@@ -129,13 +128,10 @@ async def test_a_document_that_can_stop_the_relay_is_stored_with_a_warning(
     async def handle(message: dict, work) -> None: ...
 
     async with closing(Runtime(app, {"CosmosConnection": database.server.connection_string})) as runtime:
-        await runtime.stores["orders"].commit(cosmos.partition, [create("flat"), nested("deep", levels=levels)])
+        with nullcontext() if is_stored else pytest.raises(Unstorable, match="nested too deeply"):
+            await runtime.stores["orders"].commit(cosmos.partition, [create("flat"), nested("deep", levels=levels)])
 
-    logged = [record.getMessage() for record in caplog.records if record.name == "idempotency.store"]
-    place = f"'deep' in partition '{cosmos.partition}' of container orders"
-    assert [place in text for text in logged] == [True] * warnings
-    assert not re.search("confidential|private", str(logged))
-    assert await body(cosmos, "deep")
+    assert len(await cosmos.store.read_many(cosmos.partition, ["flat", "deep"])) == 2 * is_stored
 
 
 async def test_an_empty_commit_or_partition_key_is_refused(subject: Subject) -> None:

@@ -1,5 +1,6 @@
 """Checks that the tests in docs/testing.md find the mistakes that the page says they find."""
 
+import re
 from importlib import import_module
 
 import pytest
@@ -35,12 +36,12 @@ def documented(module, app):
         return import_module(module)
 
 
-async def test_the_documented_race_is_found_and_a_guard_removes_it():
+async def test_the_documented_race_is_found_and_reading_through_work_removes_it():
     app = app_of("testing.md")
     with pytest.raises(AssertionError, match="matches no serial order"):
         await documented("test_races", app).test_a_purchase_races_with_a_lower_limit()
-    guarded = app.replace("work.get(part)", "work.get(part, for_update=True)")
-    await documented("test_races", guarded).test_a_purchase_races_with_a_lower_limit()
+    corrected = re.sub("documents = .*credit.store.find.*", "documents = await work.find()", app)
+    await documented("test_races", corrected).test_a_purchase_races_with_a_lower_limit()
 
 
 @pytest.mark.parametrize(

@@ -49,7 +49,7 @@ from shared.app.checks.round_trip import problems_of
 from shared.app.messages.parsing import body_parser, encode_body
 from shared.app.wiring.runtime import Runtime
 from shared.idempotency import LikelyMistake, Processed, State
-from shared.testing import Harness, LikelyMistakeWarning
+from shared.testing import Harness
 
 
 def reported(model):
@@ -478,22 +478,25 @@ USES = [
 
 
 @pytest.mark.parametrize("use", USES)
-async def test_a_strict_app_fails_every_message_that_stores_or_publishes_the_class(use):
-    for _ in range(2):
-        harness = Harness(shop(use, strict=True))
+async def test_every_message_that_stores_or_publishes_the_class_fails(use):
+    for strict in (True, False):
+        harness = Harness(shop(use, strict=strict))
         with pytest.raises(LikelyMistake, match=r"Voucher\.pin holds a secret.*get_secret_value") as raised:
             await harness.send("in", {"id": "a", "pin": "4711"})
         assert "4711" not in str(raised.value)
         assert (await harness.documents("vouchers"), harness.published()) == ([], [])
 
 
-async def test_by_default_the_message_succeeds_as_before_with_one_warning(caplog):
-    cls = create_model("Coupon", id=(str, ...), code=(SecretStr, "4711"))
-    harness = Harness(shop(lambda voucher, work, mail: work.publish(mail.message(cls(id="a", code="4711")))))
-    with pytest.warns(LikelyMistakeWarning, match="holds a secret"):
-        assert [await harness.send("in", {"id": "a"}) for _ in range(2)] == [Processed(None)] * 2
-    assert [each.body for each in harness.published()] == [b'{"id":"a","code":"**********"}'] * 2
-    assert sum(message.startswith("Coupon.code") for message in caplog.messages) == 1
+async def test_a_model_that_is_not_read_back_can_be_published_but_not_stored():
+    cls = create_model("Fees", id=(str, ...), fee_cents=(int, Field(0, serialization_alias="feeCents")))
+
+    publishing = Harness(shop(lambda voucher, work, mail: work.publish(mail.message(cls(id="a"))), strict=True))
+    assert await publishing.send("in", {"id": "a"}) == Processed(None)
+    assert [each.body for each in publishing.published()] == [b'{"id":"a","feeCents":0}']
+
+    storing = Harness(shop(lambda voucher, work, mail: work.upsert(cls(id="a")), strict=False))
+    with pytest.raises(LikelyMistake, match=r"Fees\.fee_cents"):
+        await storing.send("in", {"id": "a"})
 
 
 async def test_a_model_that_is_only_received_is_not_reported():

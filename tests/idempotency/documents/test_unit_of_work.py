@@ -2,15 +2,11 @@
 
 import asyncio
 from copy import deepcopy
-from dataclasses import dataclass, make_dataclass
-from typing import Any, Literal
-from uuid import uuid4
 
 import pytest
-from pydantic import BaseModel, Field, RootModel, create_model
+from pydantic import BaseModel
 
 from shared.idempotency import Create, Delete, PreconditionFailed, Replace, UnitOfWork, Upsert
-from shared.idempotency.diagnostics.mistakes import Mistakes, ReportingTo, warn_once
 from shared.stores.memory import MemoryStore
 from tests.support.faulty_store import FaultyStore
 
@@ -210,116 +206,8 @@ async def test_only_the_ids_that_the_outbox_generates_are_reserved(store):
             work.create({"id": prefix + "a" * 40})
 
 
-def new_model(**options):
-    """Return a class with only an id, of which the library has not warned yet."""
-    return create_model(f"Ride{uuid4().hex}", id=(str, ...), __cls_kwargs__=options)
-
-
-@pytest.mark.parametrize("write", ["replace", "upsert"])
-@pytest.mark.parametrize("new_class", [new_model, lambda: make_dataclass(f"Ride{uuid4().hex}", ["id"])])
-async def test_a_model_that_deletes_stored_fields_gets_one_warning_with_their_names(store, write, new_class, caplog):
-    await store.commit("1", [Create("ride", {"city": "Lisbon"}, ttl=900)])
-    model = new_class()
-    work = work_on(store)
-
-    with ReportingTo(Mistakes(strict=True)):
-        for id in ("ride", "a"):
-            await work.get(id)
-            getattr(work, write)(model(id=id))
-    await store.commit("1", work.operations)
-
-    [warning] = caplog.messages
-    assert f"{model.__name__} deletes the stored fields that it lacks: ['city', 'ttl']." in warning
-    assert "Lisbon" not in warning
-    assert (await store.read("1", "ride")).whole == {"id": "ride", "p": "1"}
-
-
-@pytest.mark.parametrize(
-    ("stored", "write"),
-    [
-        ({"city": "Lisbon"}, lambda work, _: work.replace({"id": "ride"})),
-        ({"city": "Lisbon"}, lambda work, ride: work.replace(new_model(extra="allow")(**ride))),
-        ({"city": "Lisbon"}, lambda work, _: work.delete("ride") or work.upsert(new_model()(id="ride"))),
-        ({"city": "Lisbon"}, lambda work, _: work.upsert(new_model()(id="a"))),
-        ({"city": None, "marker": {"key": "k"}}, lambda work, ride: work.replace(new_model()(**ride))),
-    ],
-    ids=["dict", "extra fields", "deleted first", "not read", "null, marker and partition key"],
-)
-async def test_other_writes_get_no_warning_of_deleted_fields(store, stored, write, caplog):
-    await store.commit("1", [Create("ride", stored)])
-    work = work_on(store)
-    write(work, await work.get("ride"))
-    assert caplog.messages == []
-
-
 class Cart(BaseModel, extra="allow"):
     id: str
-
-
-class Address(BaseModel):
-    city: str = Field(alias="City")
-
-
-class Parcel(BaseModel, extra="allow"):
-    to: Address
-
-
-class Labels(RootModel[dict[str, str]]): ...
-
-
-@dataclass
-class Locker:
-    number: int
-
-
-class Cash(BaseModel):
-    kind: Literal["cash"] = "cash"
-
-
-@dataclass
-class Shipping:
-    kind: "Literal['shipping']" = "shipping"
-
-
-class Payment(BaseModel):
-    state: Literal["open", "paid"]
-
-
-SHORT = {"City": "Ghent"}
-FULL = {"City": "Ghent", "postcode": "9000"}
-NESTED = {
-    "a model": (FULL, Address(**FULL), "Address.postcode"),
-    "a changed model": (FULL, Address(City="Lisbon"), "Address.postcode"),
-    "a dataclass": ({"number": 1, "floor": 2}, Locker(1), "Locker.floor"),
-    "in a list": ([SHORT, FULL], [Address(**SHORT), Address(**FULL)], "Address.postcode"),
-    "in a dict": ({"ada@example.org": FULL}, {"ada@example.org": Address(**FULL)}, "Address.postcode"),
-    "in an open model": ({"to": FULL, "kg": 1}, Parcel(to=FULL, kg=1), "Address.postcode"),
-    "complete": (SHORT, Address(**SHORT), None),
-    "null": (SHORT | {"postcode": None}, Address(**SHORT), None),
-    "cleared": (FULL, None, None),
-    "a dict's key is removed": (FULL, SHORT, None),
-    "a root model's key is removed": (FULL, Labels(SHORT), None),
-    "another type": (FULL, Locker(1), None),
-    "another member of a union": ({"kind": "card", "last4": "4242"}, Cash(), None),
-    "the same member of a union": ({"kind": "cash", "till": 2}, Cash(), "Cash.till"),
-    "a union's item is removed": ([{"kind": "item", "sku": "A"}, {"kind": "shipping"}], [Shipping()], None),
-    "another value of one Literal": ({"state": "open", "cents": 5}, Payment(state="paid"), "Payment.cents"),
-    "an item is removed": ([{"id": "a", "note": "x"}, {"id": "b"}], [Cart(id="b")], None),
-}
-
-
-@pytest.mark.parametrize(("stored", "written", "lost"), NESTED.values(), ids=NESTED)
-async def test_a_nested_model_that_deletes_stored_fields_gets_the_warning_too(store, stored, written, lost, caplog):
-    await store.commit("1", [Create("ride", {"part": stored})])
-    model = create_model(f"Ride{uuid4().hex}", __base__=Cart, part=(Any, ...))
-    work = work_on(store)
-
-    with ReportingTo(Mistakes(strict=True)):
-        await work.get("ride")
-        work.replace(model(id="ride", part=written))
-
-    assert [f"it lacks: [{lost!r}]." in warning for warning in caplog.messages] == ([True] if lost else [])
-    assert len(work.operations) == 1
 
 
 @pytest.mark.parametrize(
@@ -343,9 +231,8 @@ async def test_a_copy_under_another_id_expires_only_if_the_handler_sets_its_ttl(
     await store.commit("1", [Create("cart", {"cents": 5}, ttl=900)])
     work = work_on(store)
     cart = await work.get("cart") if read == "get" else (await work.find({"cents": 5}))[0]
-    warn_once.cache_clear()
     work.replace(cart)
     work.create(copy(cart))
     await store.commit("1", work.operations)
     assert [(await store.read("1", id)).ttl for id in ("cart", "order")] == [900, ttl]
-    assert [message.startswith(f"{__file__}, line ") for message in caplog.messages] == [True] * (ttl is None)
+    assert caplog.messages == []

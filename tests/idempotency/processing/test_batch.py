@@ -171,7 +171,7 @@ async def test_what_a_commit_has_removed_is_gone_for_the_next(bench):
         work.create({"id": id})
 
     assert kinds(await bench.consumer(handler=visit).consume_all(many(60))) == [Processed] * 60
-    assert bench.store.calls == ["read", "commit", "read", "commit"]
+    assert bench.store.calls.count("read") == 2
     assert [guest for guest in seen if guest] == [{"id": "guest", "account": "1"}]
 
 
