@@ -2,7 +2,7 @@
 
 import asyncio
 
-from shared.idempotency import CommitConflict, Create, Doubtful, TransientFailure
+from shared.idempotency import CommitConflict, Create, Doubtful, TransientFailure, Upsert
 from shared.idempotency.storage.store import SeparateReads
 from shared.stores.memory import MemoryStore
 from tests.support.effect_bench import LoopClock
@@ -38,6 +38,8 @@ class Database:
         documents = {id: document for id, document in self.versions[-1].items() if id not in written}
         documents |= await self._store.read_many(PARTITION, written)
         self.versions.append(documents)
+        if "marker-fence" in written and not isinstance(operations[-1], Upsert):
+            self._history.checked.add(len(self._history.commits))
         for operation in operations:
             marker = getattr(operation, "body", {}).get("marker")
             if marker:

@@ -28,6 +28,8 @@ class History:
     """The message and the result of each stored marker."""
     documents: dict[int, dict] = field(default_factory=dict)
     """What each transaction left in the store, by state number."""
+    checked: set[int] = field(default_factory=set)
+    """The state number before each transaction that counts as having happened at an earlier check of its reads."""
     invocations: list[Invocation] = field(default_factory=list)
 
 
@@ -114,8 +116,10 @@ async def _states_at(number, programs, history, invocation):
     states = [history.documents[number]] if number in history.documents else []
 
     earlier = [stored for stored in history.documents if invocation.first_state <= stored < number]
+    start = max(earlier, default=None)
     for stored in earlier:
-        states.append(await _replay(programs, history.documents[stored], history.commits[max(earlier) : number]))
+        if stored == start or start in history.checked:
+            states.append(await _replay(programs, history.documents[stored], history.commits[start:number]))
     return [state for state in states if state is not None]
 
 

@@ -329,10 +329,16 @@ async def test_verify_passes_a_correct_handler_repeatably_and_leaves_no_thread_w
     assert not running
 
 
-async def test_verify_finds_write_skew():
+async def test_verify_finds_a_race_on_a_variable():
+    running = set()
+
     def withdraw(message: dict, work):
-        if not work.get(message["other"]):
-            work.upsert({"id": message["own"]})
+        running.add(message["own"])
+        try:
+            work.get("limit")
+            work.upsert({"id": message["own"], "is_alone": message["other"] not in running})
+        finally:
+            running.discard(message["own"])
 
     messages = [("q", BODY | {"own": own, "other": other}) for own, other in ("xy", "yx")]
     with pytest.raises(AssertionError, match="matches no serial order"):

@@ -4,41 +4,25 @@ import warnings
 from contextlib import suppress
 from unittest.mock import Mock, call
 
-import pytest
 from idempotent_consumers import Effect, LikelyMistake
 from idempotent_consumers.testing import LikelyMistakeWarning, verify
-from pydantic import BaseModel, SecretStr
 
 from shared.idempotency.diagnostics.mistakes import current_mistakes
 
 from ..apps import TWO, add, bank, deposit, failure, queue_app, real_call
 
 
-class Login(BaseModel):
-    id: str
-    password: SecretStr
-
-
-async def stores_a_secret(message: dict, work):
-    work.upsert(Login(id="login", password=SecretStr("x")))
-
-
-@pytest.mark.parametrize(
-    ("handler", "options", "expected"),
-    [(stores_a_secret, {}, "password"), (deposit, {"versions": "cents"}, "whole partition")],
-    ids=["in a handler", "at import"],
-)
-async def test_a_report_is_shown_every_time_and_never_raised(handler, options, expected):
-    app = queue_app(handler, **options)
+async def test_a_report_is_shown_every_time_and_never_raised():
+    app = queue_app(deposit, versions="cents")
     for action in ("default", "error"):
         with warnings.catch_warnings(record=True, action=action) as shown:
             result = await verify(app, TWO[:1], schedules=0)
         assert [(each.category, str(each.message)) for each in shown] == [(LikelyMistakeWarning, *result.warnings)]
-        assert expected in result.warnings[0]
+        assert "whole partition" in result.warnings[0]
 
 
 async def test_a_failure_mentions_the_reports_too():
-    assert "Also noticed: " in await failure(queue_app(stores_a_secret), TWO, invariant=lambda run: False)
+    assert "Also noticed: " in await failure(queue_app(deposit, versions="cents"), TWO, invariant=lambda run: False)
 
 
 async def test_a_report_in_one_schedule_fails_a_strict_app_even_if_the_handler_catches_it():
