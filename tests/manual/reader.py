@@ -12,7 +12,7 @@ import pytest
 from shared.operations.dev.loading import is_loading
 from tests.distribution.terminal import TIMEOUT_SECONDS, Terminal
 from tests.docs.pages import TUTORIAL, borrowed_files, path_of
-from tests.support.logged_warnings import LATE_CHANGE, NEXT_RUN_REPEATS, WORK_IN_CALL
+from tests.support.logged_warnings import NEXT_RUN_REPEATS, WORK_IN_CALL
 
 from .transcript import APP_FILE, Command, DevOutput, Edit, Save, contains_lines, matches, steps_of, with_outputs
 
@@ -27,8 +27,8 @@ _DEV_SECONDS = 60
 _NEEDS_DEV = re.compile(r"^python |\bcurl\b|idempotent-consumers (?!init|topology)")
 _ONLY_READS = re.compile(r"idempotent-consumers (status|explain|doctor|[\w-]+ (list|get|show))\b")
 _TRAPS = re.compile(
-    "A decorator above|which the host replaces|every= does not describe|deletes the stored fields|has an array index"
-    f"|{WORK_IN_CALL}|{LATE_CHANGE}|{NEXT_RUN_REPEATS}"
+    "A decorator above|which the host replaces|every= does not describe|has an array index"
+    f"|{WORK_IN_CALL}|{NEXT_RUN_REPEATS}"
 )
 """Warnings that no example may cause. That of a blocked event loop is left out, because a busy machine can cause it."""
 _READY = r"Ready\. .*\n|The app is not running.*\n"

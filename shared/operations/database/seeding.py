@@ -15,7 +15,7 @@ from ...idempotency.documents.ids import document_id
 from ...idempotency.documents.staging import Documents
 from ...idempotency.storage.partition_key import PartitionKey, field_at
 from ...stores import table_rows
-from ...stores.items import Intake, Limits
+from ...stores.items import RELAY_LIMITS, Intake, Limits
 from ..environment.services import Services
 from ..errors import InvalidRequest
 from .documents import key_of
@@ -105,8 +105,9 @@ def _place(document: object, key: PartitionKey) -> tuple[str, str]:
 async def _prepare(services: Services, container: str, partition: str, document: dict[str, Any]) -> list[Operation]:
     """Return what a handler would commit after `get` and `upsert`. Raises `ValueError` or `Rejection`."""
     store = services.runtime.stores[container]
-    is_table = container in services.runtime.declarations.tables
-    intake = Intake(store.partition_property, table_rows.LIMITS if is_table else Limits())
+    declarations = services.runtime.declarations
+    cosmos_limits = RELAY_LIMITS if container in declarations.relay_functions else Limits()
+    intake = Intake(store.partition_property, table_rows.LIMITS if container in declarations.tables else cosmos_limits)
     intake.bodies(partition, [Create(document["id"], document)])
     work = Documents(store, partition, None)
     async with services.calling(Service.COSMOS):

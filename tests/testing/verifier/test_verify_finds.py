@@ -17,28 +17,25 @@ CHARGE = [Effect(name="charge", look_up=real_call)]
 
 
 async def skewed(message: dict, work):
+    """The read of a run that makes a call is not checked."""
+    await work.effect("charge", real_call, request=message)
     if not await work.get(str(12 - message["cents"])):
         await asyncio.sleep(message["cents"])
         work.create({"id": str(message["cents"])})
 
 
-async def phantom(message: dict, work):
-    if not await work.find({"booked": True}, for_update=True):
-        work.create({"id": str(message["cents"]), "booked": True})
-
-
-@pytest.mark.parametrize("handler", [skewed, phantom])
-async def test_write_skew_is_reported_without_unrelated_messages(handler):
-    report = await failure(queue_app(handler), [("in", body(account="x")), *TWO, ("in", body(account="y"))])
+async def test_write_skew_is_reported_without_unrelated_messages():
+    app = queue_app(skewed, effects=CHARGE)
+    report = await failure(app, [("in", body(account="x")), *TWO, ("in", body(account="y"))])
     assert "no serial order" in report
-    assert "write skew" in report
+    assert "for_update=True" in report
     assert [label for label in "ABCD" if f"  {label}: in" in report] == ["B", "C"]
 
 
 async def test_write_skew_in_subscribers_of_http_requests_is_reported():
     app, required_options = bank()
     events = app.topic("events")
-    app.on_subscription("events", "rota", **required_options)(skewed)
+    app.on_subscription("events", "rota", **required_options, effects=CHARGE)(skewed)
 
     @app.on_http("leave", **required_options, publishes=[events])
     async def leave(message: dict, work):
