@@ -8,7 +8,7 @@ from itertools import count
 import pytest
 
 from shared.app import Every, IdempotentApp
-from shared.idempotency import Effect, NotPerformed, Occurrence, Refused, TransientFailure
+from shared.idempotency import Effect, LikelyMistake, NotPerformed, Occurrence, Refused, TransientFailure
 from shared.testing import Harness, verify
 
 pytestmark = pytest.mark.filterwarnings("ignore::shared.testing.LikelyMistakeWarning")
@@ -110,23 +110,24 @@ async def test_only_a_message_reaches_another_partition(shop, publishes, partiti
     assert await ids(harness, partition) == ["bob"]
 
 
-@pytest.mark.parametrize(("writes_last", "tier"), [(False, "basic"), (True, "gold")])
-async def test_a_change_is_saved_only_by_a_later_write(shop, writes_last, tier):
+async def test_a_change_needs_a_later_write(shop):
     @shop.on("orders")
     async def order(message: dict, work):
         card = {"id": "card", "tier": "basic"}
         work.upsert(card)
         card["tier"] = "gold"
-        if writes_last:
+        if message["writes_last"]:
             work.upsert(card)
 
     harness = shop.harness()
-    await harness.send("orders", ORDER)
-    assert (await harness.get("customers", "ann", "card"))["tier"] == tier
+    with pytest.raises(LikelyMistake):
+        await harness.send("orders", ORDER | {"writes_last": False})
+    await harness.send("orders", ORDER | {"writes_last": True})
+    assert (await harness.get("customers", "ann", "card"))["tier"] == "gold"
 
 
 async def book_by_query(message: dict, work):
-    if not await work.find({"is_booking": True}, for_update=True):
+    if not await work.find({"is_booking": True}):
         work.create({"id": message["guest"], "is_booking": True})
 
 
@@ -142,13 +143,13 @@ async def book_by_count(message: dict, work):
         work.create({"id": message["guest"]})
 
 
-@pytest.mark.parametrize(("book", "is_safe"), [(book_by_query, False), (book_by_id, True), (book_by_count, True)])
-async def test_a_query_cannot_enforce_a_limit(shop, book, is_safe):
+@pytest.mark.parametrize("book", [book_by_query, book_by_id, book_by_count])
+async def test_a_read_through_work_enforces_a_limit(shop, book):
     shop.on("bookings", effects=[])(book)
     bookings = [("bookings", ORDER | {"guest": guest}) for guest in ("eve", "max")]
 
-    with nullcontext() if is_safe else pytest.raises(AssertionError):
-        await verify(shop.app, bookings, schedules=5)
+    result = await verify(shop.app, bookings, schedules=5)
+    assert result.outcomes["Processed"] > 0
 
 
 @pytest.mark.parametrize("sessions", [False, True])

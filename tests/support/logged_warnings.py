@@ -7,7 +7,6 @@ from unittest.mock import patch
 from shared.idempotency.diagnostics.mistakes import warn_once
 
 WORK_IN_CALL = "uses `work` inside the function of"
-LATE_CHANGE = "so that change is not saved"
 NEXT_RUN_REPEATS = "the next run repeats its completed calls"
 """A phrase from each warning about a handler that loses or repeats work."""
 

@@ -14,6 +14,8 @@ type Shape = type | UnionType | Mapping[str, Shape]
 
 MAX_RESULT_BYTES = 1_500_000
 """The size limit for all results of one message. They share one marker, and a Cosmos DB item holds 2 MB."""
+_MAX_LEVELS = 56
+"""A result is stored four levels inside its marker, and a container with a relay takes documents of 60 levels."""
 _MAX_EXACT_INTEGER = 2**53
 _JSON_TYPES = (str, int, float, bool, list, dict, type(None))
 
@@ -36,6 +38,8 @@ def storable(result: object, room: int = MAX_RESULT_BYTES) -> Json:
         raise ValueError(f"The effect results of one message are limited to {MAX_RESULT_BYTES} bytes")
 
     stored: Json = json.loads(encoded, parse_int=_exact)
+    if _is_deeper(stored, _MAX_LEVELS):
+        raise ValueError(f"It is nested more than {_MAX_LEVELS} levels deep. Return it as JSON text")
     return stored
 
 
@@ -71,6 +75,13 @@ def mismatch(result: Json, shape: Shape, path: str = "result") -> str | None:
 
 def _types(shape: type | UnionType) -> tuple[type, ...]:
     return get_args(shape) if isinstance(shape, UnionType) else (shape,)
+
+
+def _is_deeper(value: object, levels: int) -> bool:
+    if not isinstance(value, dict | list):
+        return False
+    parts = value.values() if isinstance(value, dict) else value
+    return levels == 0 or any(_is_deeper(part, levels - 1) for part in parts)
 
 
 def _exact(digits: str) -> int:
