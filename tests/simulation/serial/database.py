@@ -2,7 +2,8 @@
 
 import asyncio
 
-from shared.idempotency import CommitConflict, Create, Doubtful, TransientFailure
+from shared.idempotency import CommitConflict, Create, Doubtful, TransientFailure, Upsert
+from shared.idempotency.storage.store import SeparateReads
 from shared.stores.memory import MemoryStore
 from tests.support.effect_bench import LoopClock
 
@@ -37,6 +38,8 @@ class Database:
         documents = {id: document for id, document in self.versions[-1].items() if id not in written}
         documents |= await self._store.read_many(PARTITION, written)
         self.versions.append(documents)
+        if "marker-fence" in written and not isinstance(operations[-1], Upsert):
+            self._history.checked.add(len(self._history.commits))
         for operation in operations:
             marker = getattr(operation, "body", {}).get("marker")
             if marker:
@@ -44,7 +47,7 @@ class Database:
         self._history.documents[len(self._history.commits)] = {
             id: {name: value for name, value in document.body.items() if name != "partition"}
             for id, document in documents.items()
-            if "marker" not in document.body
+            if not id.startswith("marker-")
         }
         return etags
 
@@ -56,7 +59,7 @@ class Connection:
 
     def __init__(self, world, name):
         self._world, self._database, self._name = world, world.database, name
-        self._is_strong = world.scenario.consistency == "Strong"
+        self._is_strong = world.scenario.consistency != "Session"
         self._session = 1
 
     async def read(self, partition, id, *, bookmark=None):
@@ -64,6 +67,8 @@ class Connection:
         return documents.get(id)
 
     async def read_many(self, partition, ids, *, bookmark=None):
+        if self._world.scenario.consistency == "Table":
+            return await self._read_separately(partition, ids)
         documents = await self._read("reads", [id[:12] for id in ids], bookmark)
         return {id: documents[id] for id in ids if id in documents}
 
@@ -98,6 +103,10 @@ class Connection:
             raise response
         self._session = max(self._session, version)
         return response
+
+    async def _read_separately(self, partition, ids):
+        """Read in reverse, because the requests of a table can be answered in any order."""
+        return SeparateReads({id: document for id in reversed(ids) if (document := await self.read(partition, id))})
 
     async def _apply(self, operations):
         await self._travel()
