@@ -1,4 +1,4 @@
-"""Asks a person at a terminal to confirm a change. A script is never asked."""
+"""Asks a person at a terminal to confirm a change. A script is never asked, and must name its target."""
 
 import os
 import signal

@@ -3,6 +3,7 @@
 Each lists work that is stuck (external calls, sessions or outgoing messages), and lets an operator resolve it by name.
 """
 
+import asyncio
 import json
 from collections.abc import Sequence
 
@@ -11,6 +12,8 @@ import click
 from ..operations.errors import Gaps, InvalidRequest, ServiceUnavailable
 from ..operations.failed_messages.once_keys import FINISHED, SEND_AGAIN
 from ..operations.pending import Change, InvalidNames, Pending, change_each
+from ..operations.risks import accepting, kinds_of, refusal_with_options
+from ..operations.shown import Shown, versions_of
 from ..operations.status.report import PENDING, with_next_steps
 from ..operations.steps import Step
 from ..operations.stuck_work.sessions import BlockedSession
@@ -57,8 +60,8 @@ def change_command(action: str, change: Change, done: str, *, consequence: str =
     @click.argument("name")
     @change_options
     @operator_command
-    async def command(operator: Operator, name: str, dry_run: bool, why: str | None) -> None:
-        await apply(operator, change, [name], done, dry_run=dry_run, why=why, consequence=consequence)
+    async def command(operator: Operator, name: str, dry_run: bool, why: str | None) -> ExitCode:
+        return await apply(operator, change, [name], done, dry_run=dry_run, why=why, consequence=consequence)
 
     return command
 
@@ -74,48 +77,76 @@ async def apply(
     consequence: str = "",
     after_names: Sequence[str] = (),
     options: Sequence[str] = (),
-) -> None:
+) -> ExitCode:
     """Change the named items, and print each one. `done` names the change, for example "discarded".
 
     `after_names` and `options` are the command's other arguments, for printing it again without its invalid names.
     """
-    audit = await operator.begin_change(why, dry_run=dry_run)
-    gaps, items = Gaps(), list[Pending]()
+    services, out = operator.services, operator.out
+    gaps = Gaps()
+    items: list[Pending] = []
+    skipped: list[Pending] = []
+    shown: Shown | None = None
 
-    async def rehearse() -> list[str]:
-        return [item.risk async for item in change_each(change, operator.services, names, None) if item.risk]
+    async def show() -> None:
+        nonlocal shown
+        found = [item async for item in change_each(change, services, names, None)]
+        show_items(operator, found)
+        shown = versions_of(found)
 
     try:
-        await operator.announce(rehearse=rehearse, dry_run=dry_run)
-        async for item in change_each(change, operator.services, names, audit):
-            operator.out.line(f"{subject(item)}: {'would be ' if dry_run else ''}{done}.")
+        audit = await operator.begin_change(why, dry_run=dry_run, show=show)
+        async for item in change_each(change, services, names, audit, operator.risks, shown):
+            if item.refused:
+                out.line(f"{subject(item)}: skipped.")
+                out.paragraph("  ", refusal_with_options(item.refused))
+                skipped.append(item)
+                continue
+
+            out.line(f"{subject(item)}: {'would be ' if dry_run else ''}{done}.")
             if item.consequence or consequence:
-                operator.out.paragraph("  ", item.consequence or consequence)
-            if item.risk:
-                gaps.warn(item.risk)
+                out.paragraph("  ", item.consequence or consequence)
             items.append(item)
     except InvalidNames as error:
         if not error.valid:
             raise
-        command = operator.invocation.command_line(same_command([*error.valid, *after_names], options))
+        command = operator.invocation.command_line(same_command(operator, [*error.valid, *after_names], options))
         raise InvalidRequest(f"{error} To change only the others, run: {command}") from error
     except (InvalidRequest, ServiceUnavailable) as error:
         if not items:
             raise
         gaps.errors.append(error)
-    if not dry_run:
+    except asyncio.CancelledError:
+        gaps.errors.append(ServiceUnavailable("Interrupted. One more item may or may not have been changed."))
+
+    if items and not dry_run:
         was_finished = any(item.state == FINISHED for item in items)
         operator.show_step(Step(SEND_AGAIN if was_finished else "See what is left to do.", ("status",)))
+
     changed = list(map(for_json, items))
-    result = changed[0] if len(names) == 1 else {"count": len(changed), "items": changed}
-    operator.finish({"dry_run": dry_run, **result, "outcome": done}, gaps)
+    result = changed[0] if len(names) == len(changed) == 1 else {"count": len(changed), "items": changed}
+    at_risk = {"skipped": [_skipped_for_json(item) for item in skipped]} if skipped else {}
+    outcome = "skipped" if skipped and not items else done
+    operator.finish({"dry_run": dry_run, **result, **at_risk, "outcome": outcome}, gaps)
+    return ExitCode.ATTENTION if skipped else ExitCode.OK
 
 
-def same_command(arguments: Sequence[str], options: Sequence[str] = ()) -> tuple[str, ...]:
-    """Return the words that run the current subcommand on other `arguments`, with its --dry-run and --why."""
+def show_items(operator: Operator, items: Sequence[Pending]) -> None:
+    """Print the state of the items that a question is about."""
+    for item in items:
+        operator.out.paragraph(f"{subject(item)}: ", f"{item.state}, {age(item.since)} old. {item.description}")
+
+
+def _skipped_for_json(item: Pending) -> dict[str, object]:
+    return {**for_json(item), "risks": kinds_of(item.refused), "detail": refusal_with_options(item.refused)}
+
+
+def same_command(operator: Operator, arguments: Sequence[str], options: Sequence[str] = ()) -> tuple[str, ...]:
+    """Return the words that run the current subcommand on other `arguments`, with its `change_options`."""
     context = click.get_current_context()
     command = context.command_path.split()[-2:]
     why = context.params["why"]
+    options = [*options, *accepting(sorted(operator.risks.accepted))]
     options = [*options, *(["--dry-run"] if context.params["dry_run"] else []), *(["--why", why] if why else [])]
     if any(argument.startswith("-") for argument in arguments):
         return *command, *options, "--", *arguments

@@ -17,19 +17,19 @@ MAX_BODY = 2**20
 
 def filters_of(values: Mapping[str, object]) -> dict[str, str]:
     """Read the message filters from a query string or form. An empty filter matches every message."""
-    return {name: str(values.get(name, "")) for name in ("consumer", "reason", "message_id", "text")}
+    return {name: str(values.get(name, "")).strip() for name in ("consumer", "reason", "message_id", "text")}
 
 
 async def matching(
-    services: Services, source: FailedMessages, filters: Mapping[str, str], gaps: Gaps | None = None
+    services: Services, source: FailedMessages, filters: Mapping[str, str], gaps: Gaps
 ) -> Sequence[FailedMessage]:
-    """Find the messages that match the filters. The list page passes `gaps`, and its bulk actions do not."""
-    return await find_selected(services, source, selection_of(filters), gaps or Gaps(), partial=gaps is not None)
+    """Find the messages that match the filters. The list page and its actions for all select the same ones."""
+    return await find_selected(services, source, selection_of(filters), gaps, partial=True)
 
 
 def selection_of(filters: Mapping[str, str]) -> Selection:
     consumer, reason, message_id = (filters[name] or None for name in ("consumer", "reason", "message_id"))
-    return Selection(consumer=consumer, reason=reason, message_id=message_id, cause=filters["text"].strip() or None)
+    return Selection(consumer=consumer, reason=reason, message_id=message_id, cause=filters["text"] or None)
 
 
 def edit_of(form: Mapping[str, object]) -> Edit:

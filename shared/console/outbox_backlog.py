@@ -4,6 +4,8 @@ from collections.abc import Sequence
 
 from ..operations.audit.trail import Audit
 from ..operations.environment.services import Services
+from ..operations.pending import Pending
+from ..operations.shown import is_as_shown, versions_of
 from ..operations.stuck_work import outbox, outbox_backlog
 from .runs import Plan, Results, Row
 
@@ -18,15 +20,20 @@ def sending_plan(services: Services, names: Sequence[str]) -> Plan:
 
     async def run(audit: Audit | None, results: Results) -> None:
         parked = [item for item in await outbox.parked(services) if item.name in previewed]
+        parked = [item for item in parked if is_as_shown(item, results.shown)]
+        results.seen |= versions_of(parked)
         items, skipped = outbox_backlog.sendable(services, parked)
         if skipped:
             results.gaps.note(outbox_backlog.skipped_note(skipped))
 
         outcome = "queued for sending" if audit else "would be queued for sending"
         results.progress = 0, len(items)
-        async for item in outbox_backlog.send_all(services, items, audit):
+
+        def report(item: Pending) -> None:
             results.rows.append(Row(item.name, outcome, f"A message to {item.owner}.", partitions=[item.partition]))
             results.progress = len(results.rows), len(items)
+
+        await outbox_backlog.send_all(services, items, audit, report)
 
         changed = len(previewed) - skipped.total() - len(results.rows)
         if changed:

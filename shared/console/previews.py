@@ -5,7 +5,7 @@ import json
 import re
 import secrets
 from collections.abc import Mapping, Sequence
-from dataclasses import asdict, dataclass
+from dataclasses import asdict, dataclass, field
 from pathlib import Path
 
 _MAX_PREVIEWS = 100
@@ -20,7 +20,11 @@ class Preview:
     names: Sequence[str] = ()
     """The selected messages, so that confirming does not affect any that fail after the preview."""
     matched: int = 0
-    """How many messages were selected, before `names` was cut to its limit."""
+    """How many messages were selected, if `names` has only a part of them."""
+    accepted: Sequence[str] = ()
+    """The kinds of risk whose checkboxes the operator has ticked."""
+    shown: Mapping[str, str] = field(default_factory=dict)
+    """The version of each item in the preview, by its place."""
 
 
 class Previews:

@@ -7,6 +7,8 @@ from http import HTTPStatus
 
 from ..operations.audit.trail import Audit
 from ..operations.errors import Gaps, InvalidRequest, ServiceUnavailable
+from ..operations.risks import Risks
+from ..operations.shown import Shown
 from ..operations.steps import Step
 from .rendering import explanation
 
@@ -37,6 +39,11 @@ class Results:
     gaps: Gaps = field(default_factory=Gaps)
     progress: tuple[int, int] | None = None
     """The numbers of finished messages and of all messages, if the action reports them."""
+    risks: Risks = field(default_factory=Risks)
+    shown: Shown | None = None
+    """The versions that the preview showed. None during the preview."""
+    seen: dict[str, str] = field(default_factory=dict)
+    """The versions of the items that the action has read."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -53,6 +60,9 @@ class Plan:
 
     async def perform(self, audit: Audit | None, results: Results) -> None:
         """If the action fails partway, `results` has the error and the rows up to that point."""
+        if audit:
+            audit.accepted = results.risks.accepted
+            audit.warn = results.gaps.warn
         try:
             await self.run(audit, results)
         except (InvalidRequest, ServiceUnavailable) as failure:
@@ -77,11 +87,10 @@ class Runs:
     def get(self, id: str) -> Run | None:
         return self._kept.get(id)
 
-    def start(self, id: str, plan: Plan, audit: Audit | None) -> Run:
+    def start(self, id: str, plan: Plan, audit: Audit | None, results: Results) -> Run:
         finished = [each for each, run in self._kept.items() if run.task.done()]
         for old in finished[:-_MAX_FINISHED]:
             del self._kept[old]
-        results = Results()
         self._kept[id] = Run(plan, results, asyncio.create_task(plan.perform(audit, results)))
         return self._kept[id]
 

@@ -4,6 +4,7 @@ from collections.abc import Sequence
 
 from ..operations.audit.trail import Audit
 from ..operations.environment.services import Services
+from ..operations.shown import versions_of
 from ..operations.stuck_work.sessions.repair import Repair
 from ..operations.stuck_work.sessions.results import Repaired
 from .runs import Plan, Results, Row
@@ -17,19 +18,28 @@ def repair_plan(services: Services, names: Sequence[str], without: str | None) -
             results.progress = finished, total
 
         def report(result: Repaired) -> None:
-            results.rows.append(_row(result, dry_run=audit is None, gives_up=without is not None))
+            results.rows.append(_row(result, dry_run=audit is None))
 
-        repair = Repair(services=services, audit=audit, gaps=results.gaps, without=without, progress=show)
+        repair = Repair(
+            services=services,
+            audit=audit,
+            gaps=results.gaps,
+            without=without,
+            progress=show,
+            risks=results.risks,
+            shown=results.shown,
+        )
         await repair.run(names, report)
+        results.seen |= versions_of(repair.found)
 
     title = "Repair" if without is None else f"Repair without {without}"
     return Plan(title, "sessions", run, destructive=without is not None, shows_progress=True)
 
 
-def _row(result: Repaired, *, dry_run: bool, gives_up: bool) -> Row:
+def _row(result: Repaired, *, dry_run: bool) -> Row:
     detail = result.summary(dry_run=dry_run)
     if not result.problem:
         return Row(result.name, "would be repaired" if dry_run else "repaired", detail, next_step=result.next_step)
     outcome = "would stay blocked" if dry_run else "still blocked"
-    is_worth_confirming = dry_run and (gives_up or result.resubmitted > 0)
+    is_worth_confirming = dry_run and (result.given_up is not None or result.resubmitted > 0)
     return Row(result.name, outcome, detail, changes=is_worth_confirming, next_step=result.next_step)

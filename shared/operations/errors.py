@@ -58,7 +58,9 @@ class Gaps:
         self.notes: list[str] = []
         """Reasons other than errors: a search limit was reached, or an optional data source was not read."""
         self.warnings: list[str] = []
-        """The harm that a change may do, such as having a copy dropped."""
+        """What the operator must not overlook, such as a remark on results that are too many to show."""
+        self.notes_on_sign_in: set[str] = set()
+        """The notes whose cause is that the operator is not signed in."""
         self.is_search_partial = False
         """Whether a search of failed messages stopped at its limit, so that it cannot rule one out."""
 
@@ -75,6 +77,13 @@ class Gaps:
         if text not in self.notes:
             self.notes.append(text)
 
+    def note_failure(self, consequence: str, error: InvalidRequest | ServiceUnavailable) -> None:
+        """Note that something optional could not be read."""
+        text = f"{consequence} {error}"
+        self.note(text)
+        if isinstance(error, NotSignedIn):
+            self.notes_on_sign_in.add(text)
+
     def warn(self, text: str) -> None:
         if text not in self.warnings:
             self.warnings.append(text)
@@ -89,3 +98,13 @@ async def gather[T](calls: Iterable[Awaitable[T]]) -> list[T]:
     tasks = [asyncio.ensure_future(call) for call in calls]
     await asyncio.gather(*tasks, return_exceptions=True)
     return [task.result() for task in tasks]
+
+
+async def even_if_cancelled(batch: Awaitable[None]) -> None:
+    """Finish a batch before a cancellation takes effect, so that Ctrl-C leaves no item half changed or unreported."""
+    task = asyncio.ensure_future(batch)
+    try:
+        await asyncio.shield(task)
+    except asyncio.CancelledError:
+        await task
+        raise

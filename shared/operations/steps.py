@@ -1,6 +1,9 @@
 """Defines the next step that is suggested to an operator, and the wording that several tasks share."""
 
+from collections.abc import Sequence
 from dataclasses import KW_ONLY, dataclass, field, replace
+
+from .risks import Risk, accepting, described, kinds_of
 
 WHY = ("--why", "REASON")
 NO_LONGER_NEEDED = "If the message is no longer needed, discard it."
@@ -74,6 +77,8 @@ class Step:
     """Whether the step resubmits a message that needs no more work, so that no copy is sent."""
     is_irreversible: bool = field(default=False, repr=False)
     """Whether the step cannot be undone, although other uses of its command are harmless."""
+    accepts: Sequence[Risk] = field(default=(), repr=False)
+    """The risks for which the command of the previous choice skips the item, and which this step accepts."""
 
     @property
     def text(self) -> str:
@@ -93,6 +98,24 @@ class Step:
     def or_else(self, last: "Step") -> "Step":
         """Add an alternative after all others."""
         return replace(self, otherwise=self.otherwise.or_else(last) if self.otherwise else last)
+
+
+def or_accepting(step: Step, risks: Sequence[Risk]) -> Step:
+    """Offer the step's command with the options that accept `risks` as its first alternative."""
+    if not risks:
+        return step
+    advice = f"That command skips what has this risk: {described(risks)} Accept it only if it does no harm here."
+    arguments = (*step.arguments[: -len(WHY)], *accepting(kinds_of(risks)), *WHY)
+    anyway = Step(advice, arguments, step.otherwise, takes_many=step.takes_many, accepts=risks)
+    return replace(step, otherwise=anyway)
+
+
+def without_accepting(step: Step) -> tuple[Step, Sequence[Risk]]:
+    """Undo `or_accepting`, and return the risks too."""
+    anyway = step.otherwise
+    if anyway and anyway.accepts:
+        return replace(step, otherwise=anyway.otherwise), anyway.accepts
+    return step, ()
 
 
 def unless_only_here(trying_again: Step, otherwise: Step) -> Step:

@@ -19,17 +19,17 @@ from typing import Any
 from azure.storage.queue.aio import QueueClient
 
 from ...app import Service
-from ..audit.trail import Audit, Subject, actions_since
+from ..audit.trail import FAILED, Audit, Subject, actions_since
 from ..environment.services import Services
 from ..environment.sources import connected
 from ..environment.storage_queues import queue_client, stored_text
-from ..errors import Gaps, InvalidRequest, gather
+from ..errors import Gaps, InvalidRequest, ServiceUnavailable, even_if_cancelled, gather
 from ..text import counted, first_names
 from .edits import Edit, diff
 from .model import DISCARDED, RESUBMITTED, Selection, snapshot
 from .poison_messages import HIDDEN, Poisoned, PoisonMessages
 from .poison_receiver import PoisonReceiver
-from .resubmission import Disposition, Report, Result, even_if_cancelled
+from .results import MAY_HAVE_BEEN_SENT, Disposition, Report, Result
 
 _NEVER_EXPIRES = -1
 _CLOCK_SKEW = timedelta(days=1)
@@ -39,6 +39,7 @@ _TAKEN_AFTER_SENDING = (
     "It was sent, but the original has expired, or another command has taken it. The copy runs regardless."
 )
 _SENT_BEFORE = "An earlier resubmission may have sent a copy, which runs regardless."
+_MAY_BE_GONE = "It may or may not have been discarded. If it is still listed, discard it again."
 _MAX_NAMED = 10
 
 type _Change = Callable[[Poisoned], Awaitable[str | None]]
@@ -57,6 +58,8 @@ class PoisonRepair:
     discards: bool = False
     edit: Edit = field(default_factory=Edit)
     beyond_retention: bool = False
+    waited: timedelta = timedelta()
+    """How long the operator took to confirm. A message that has arrived in that time is left."""
 
     async def run(self, report: Report) -> bool:
         """Return False if others kept messages hidden. Raises `InvalidRequest` or `ServiceUnavailable`."""
@@ -102,7 +105,7 @@ class PoisonRepair:
                 received = [self.source.read(each, was_received=(each.dequeue_count or 0) > 1) for each in page]
                 selected = [each for each in received if self.selection.matches(each.opened.failed, receiver.now)]
                 # A message that fails again comes back, and would be sent without end.
-                older = [each for each in selected if each.opened.failed.since < receiver.started_at]
+                older = [each for each in selected if each.opened.failed.since < receiver.started_at - self.waited]
                 newer += len(selected) - len(older)
                 await even_if_cancelled(self._carry_out(audit, older, change, report))
                 if self.selection.names and not missing:
@@ -143,8 +146,7 @@ class PoisonRepair:
             return []
         since = min(each.opened.failed.since for each in messages) - _CLOCK_SKEW
         actions = await actions_since(self.source.services, RESUBMITTED, since)
-        # Only the plain "failed" means that nothing was sent. A request that ended in an error may have arrived.
-        names = {each.subject for each in actions if each.outcome != "failed"}
+        names = {each.subject for each in actions if each.outcome != FAILED}
         return [each.name for each in messages if each.name in names]
 
     async def _carry_out(self, audit: Audit, messages: Sequence[Poisoned], change: _Change, report: Report) -> None:
@@ -156,14 +158,20 @@ class PoisonRepair:
                 report(result)
         subjects = [self._subject(message, result) for message, result in chosen]
         parameters = self.edit.parameters() | ({"beyond_retention": True} if self.beyond_retention else {})
-        async with audit.recording(DISCARDED if self.discards else RESUBMITTED, subjects, parameters) as failed:
+        async with audit.recording(DISCARDED if self.discards else RESUBMITTED, subjects, parameters) as outcomes:
 
             async def carry_out(message: Poisoned, result: Result) -> None:
-                remark = await change(message)
+                try:
+                    remark = await change(message)
+                except (InvalidRequest, ServiceUnavailable):
+                    report(Result.unknown(message.name, _MAY_BE_GONE if self.discards else MAY_HAVE_BEEN_SENT))
+                    raise
+
                 if remark is None:
-                    failed.add(message.name)
+                    outcomes.failed.add(message.name)
                     report(Result(message.name, Disposition.UNAVAILABLE, _TAKEN))
                 else:
+                    outcomes.succeeded.add(message.name)
                     report(replace(result, detail=remark or result.detail))
 
             await gather(carry_out(message, result) for message, result in chosen)

@@ -13,12 +13,15 @@ from ..environment.app_code import AppCode
 from ..environment.consumer_names import consumer_meant
 from ..environment.services import Services, causes
 from ..errors import Gaps, InvalidRequest, ServiceUnavailable, choices
-from ..message_ids import listed, require_one
+from ..message_ids import require_one
+from ..shown import CHANGED, Shown, is_as_shown
 from ..text import with_arguments
 from . import once_queues, poison_queues
 from .dead_letters import DeadLetters
+from .grouping import EXACT, with_exact_cause
 from .model import FailedMessage, FailedMessages, NotFound, Selection, with_any_id
 from .poison_messages import PoisonMessages
+from .results import Disposition, Report, Result
 
 _REASONS = (*map(str, Reason), "MaxDeliveryCountExceeded", "TTLExpiredException")
 """The reasons of this library and of Service Bus. Other code can dead-letter a message with any text."""
@@ -48,6 +51,9 @@ async def find_selected(
         return await source.find(selection, gaps)
     if isinstance(source, DeadLetters):
         _refuse_poison_queue(services, selection)
+    if selection.cause and selection.cause.startswith(EXACT):
+        candidates = await find_selected(services, source, replace(selection, cause=None), gaps, partial=partial)
+        return await with_exact_cause(source, candidates, selection.cause, gaps)
     if selection.message_id:
         return await _find_by_message_id(services, source, selection, selection.message_id, gaps, partial=partial)
 
@@ -88,31 +94,33 @@ async def with_partitions(
     try:
         return await source.identified(messages, gaps)
     except (InvalidRequest, ServiceUnavailable) as error:
-        gaps.note(f"The partitions and identities of the messages could not be read. {error}")
+        gaps.note_failure("The partitions and identities of the messages could not be read.", error)
         return messages
 
 
-async def filter_warnings(
-    source: FailedMessages, selection: Selection, messages: Sequence[FailedMessage], gaps: Gaps, *, discards: bool
-) -> list[str]:
-    """Warn if a filter has selected messages of several partitions, or may have.
+async def require_one_partition(
+    source: FailedMessages, selection: Selection, messages: Sequence[FailedMessage]
+) -> None:
+    """Raise `InvalidRequest` if a filter by id has selected messages of several partitions, or may have."""
+    if not selection.message_id or selection.names or len(messages) < 2:
+        return
 
-    A resubmission by cause is expected to span partitions, so only its filter by id is checked.
-    """
-    is_checked = selection.message_id or (discards and selection != Selection())
-    if not is_checked or selection.names or len(messages) < 2:
-        return []
-
-    found = await with_partitions(source, messages, gaps)
-    advice = "To change only some of the messages, select them by name."
-    if len({message.partitions for message in found if message.partitions}) > 1:
-        partitions = {partition for message in found for partition in message.partitions}
-        return [f"The filter selects messages of {len(partitions):,} partitions: {listed(partitions)}. {advice}"]
-
+    found = await source.identified(messages, Gaps())
     given_up = AppCode.current().given_up
-    if any((message.successor or message.consumer) in given_up for message in found):
-        return [f"The filter may span partitions, because not all of them could be read. {advice}"]
-    return []
+    is_unreadable = any((message.successor or message.consumer) in given_up for message in found)
+    if is_unreadable or len({message.partitions for message in found if message.partitions}) > 1:
+        require_one(selection.message_id, [message.name for message in found])
+
+
+def as_shown(messages: Sequence[FailedMessage], shown: Shown | None, report: Report) -> list[FailedMessage]:
+    """Return the messages that are still as they were shown, and report the others."""
+    unchanged = []
+    for message in messages:
+        if is_as_shown(message, shown):
+            unchanged.append(message)
+        elif shown and message.place in shown:
+            report(Result(message.name, Disposition.UNAVAILABLE, f"It {CHANGED}"))
+    return unchanged
 
 
 def _refuse_poison_queue(services: Services, selection: Selection) -> None:

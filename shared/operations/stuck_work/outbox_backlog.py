@@ -4,15 +4,15 @@ The relay sends a partition's messages in the order of their last write, so each
 """
 
 from collections import Counter
-from collections.abc import AsyncIterator, Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from itertools import batched
 
 from ...app import Service
-from ...idempotency import CommitConflict
+from ...idempotency import CommitConflict, Document, Store
 from ...idempotency.storage.store import read_latest
 from ..audit.trail import Audit
 from ..environment.services import Services
-from ..errors import InvalidRequest, ServiceUnavailable
+from ..errors import ServiceUnavailable, even_if_cancelled
 from ..pending import Pending, subject_of
 from . import outbox
 
@@ -44,43 +44,49 @@ def changed_note(count: int) -> str:
     return f"Left out, because someone else changed them meanwhile: {count:,}."
 
 
-async def send_all(services: Services, items: Sequence[Pending], audit: Audit | None) -> AsyncIterator[Pending]:
-    """Queue these parked messages again, and yield each. One that someone else has changed since is left out.
+async def send_all(
+    services: Services, items: Sequence[Pending], audit: Audit | None, report: Callable[[Pending], None]
+) -> None:
+    """Queue these parked messages again, and report each. One that someone else has changed since is left out.
 
     The first error ends the run, so that no message overtakes another. A second run continues at that message.
     """
+    if audit is None:
+        for item in items:
+            report(item)
+        return
+
     for batch in batched(items, _BATCH):
-        queued, error = await _send_batch(services, batch, audit) if audit else (batch, None)
-        for item in queued:
-            yield item
-        if error:
-            raise error
+        await even_if_cancelled(_send_batch(services, batch, audit, report))
 
 
 async def _send_batch(
-    services: Services, batch: Sequence[Pending], audit: Audit
-) -> tuple[Sequence[Pending], Exception | None]:
-    """The error is returned, because raising it would record the whole batch as failed."""
-    async with audit.recording("send", [subject_of(services, item) for item in batch]) as failed:
-        failed.update(item.name for item in batch)
-        error = None
-        try:
-            for item in batch:
-                if await _requeue(services, item):
-                    failed.remove(item.name)
-        except (InvalidRequest, ServiceUnavailable) as raised:
-            error = raised
-    return [item for item in batch if item.name not in failed], error
+    services: Services, batch: Sequence[Pending], audit: Audit, report: Callable[[Pending], None]
+) -> None:
+    async with audit.recording("send", [subject_of(services, item) for item in batch]) as outcomes:
+        outcomes.failed.update(item.name for item in batch)
+        for item in batch:
+            async with services.calling(Service.COSMOS):
+                document = await read_latest(_store_of(services, item), item.partition, item.stored.id)
+            if document is None or document.body.get("parked") != item.stored.body["parked"]:
+                continue
+
+            outcomes.failed.remove(item.name)
+            await _requeue(services, item, document)
+            outcomes.succeeded.add(item.name)
+            report(item)
 
 
-async def _requeue(services: Services, item: Pending) -> bool:
-    store = services.runtime.stores[item.stored.container]
-    async with services.calling(Service.COSMOS):
-        document = await read_latest(store, item.partition, item.stored.id)
-        if document is None or document.body.get("parked") != item.stored.body["parked"]:
-            return False
-        try:
-            await store.commit(item.partition, [outbox.requeued(document)])
-        except CommitConflict:
-            return False
-    return True
+async def _requeue(services: Services, item: Pending, document: Document) -> None:
+    unknown = f"{item.name} may or may not have been queued"
+    try:
+        async with services.calling(Service.COSMOS):
+            await _store_of(services, item).commit(item.partition, [outbox.requeued(document)])
+    except CommitConflict as conflict:  # The SDK may have repeated a request that had succeeded.
+        raise ServiceUnavailable(f"{unknown}, because it had a concurrent update.") from conflict
+    except ServiceUnavailable as error:
+        raise ServiceUnavailable(f"{unknown}. {error}") from error
+
+
+def _store_of(services: Services, item: Pending) -> Store:
+    return services.runtime.stores[item.stored.container]

@@ -16,15 +16,18 @@ from ...audit.trail import Audit
 from ...environment.services import Services
 from ...errors import Gaps, gather
 from ...failed_messages.dead_letters import DeadLetters, Feed
+from ...failed_messages.discard import Discard
 from ...failed_messages.dropped_copies import KEPT, VersionsNote
 from ...failed_messages.identification import deliveries_of, is_ignored, may_be_strict
 from ...failed_messages.lock_errors import NotOpened
 from ...failed_messages.model import RESUBMITTED, FailedMessage, OpenMessage
 from ...failed_messages.prediction import Advice, Prediction, predict
 from ...failed_messages.redelivery import Copy, Redelivery
-from ...failed_messages.resubmission import Discard, Resubmission, Result, warnings_for
+from ...failed_messages.resubmission import Resubmission
+from ...failed_messages.results import Result, remarks_on
 from ...failed_messages.session_order import SessionOrder
 from ...groups import group_by
+from ...risks import Risk, Risks, described
 from ...text import first_names
 from .awaited_letters import AwaitedLetters, MissingVersion, lists_of, one_to_send
 from .blocked import read_documents
@@ -48,24 +51,34 @@ class Obstacle:
     """Why a copy would fail. Empty if the app has rejected a copy."""
     is_unreadable: bool = False
     """Whether the app's code has failed on the dead letter in this command."""
+    risks: Sequence[Risk] = ()
+    """The risks of a copy that the operator has not accepted."""
 
 
 class SessionLetters:
     """The dead letters of one consumer. Only their summaries are kept in memory."""
 
     def __init__(
-        self, services: Services, source: DeadLetters, feed: Feed, redelivery: Redelivery, audit: Audit | None
+        self,
+        services: Services,
+        source: DeadLetters,
+        feed: Feed,
+        redelivery: Redelivery,
+        audit: Audit | None,
+        risks: Risks,
     ) -> None:
         """Without `audit`, nothing is sent or removed."""
         self.source = source
         self.sent: dict[str, FailedMessage] = {}
+        self.sending: Sequence[str] = ()
+        """The dead letters whose copies may or may not have been sent, if sending has failed."""
         self._services = services
         self._declared = services.consumers[feed.consumer]
         self.versions_note = VersionsNote(self._declared)
         self._feed = feed
         self._redelivery = redelivery
         self._audit = audit
-        self._resubmission = Resubmission(services=services, source=source, audit=audit)
+        self._resubmission = Resubmission(services=services, source=source, audit=audit, risks=risks)
         self._index = AwaitedLetters()
         self._send_numbers: dict[str, int] = {}
         """The order in which the copies of the `sent` dead letters were sent."""
@@ -107,40 +120,46 @@ class SessionLetters:
                 break
             copy = self._resubmission.copy(self._declared, opened[letter.name])
             prediction = await self._resubmission.checked(self._redelivery, copy, predictions[letter.name])
+            if prediction.advice is not Advice.SKIP:
+                prediction = await self._judged(copy, prediction)
             if prediction.advice is Advice.SKIP:
-                obstacle = Obstacle(index, entries[index], letter, prediction.why, prediction.has_raised)
+                refusal = described(prediction.risks) or prediction.why
+                obstacle = Obstacle(index, entries[index], letter, refusal, prediction.has_raised, prediction.risks)
                 break
             copies.append(copy)
-            await self._foresee(copy, prediction)
         if self._audit and copies:
             subjects = [
                 self._resubmission.subject(self._declared, copy, is_at_risk=copy.name in self._at_risk)
                 for copy in copies
             ]
             async with self._audit.recording(RESUBMITTED, subjects, {"repair": session.name}):
+                self.sending = [copy.name for copy in copies]
                 await self._redelivery.deliver(copies)
+                self.sending = ()
         for copy in copies:
             self.sent[copy.name] = copy.original.failed
             self._send_numbers[copy.name] = len(self.sent)
         return obstacle
 
-    async def _foresee(self, copy: Copy, predicted: Prediction) -> None:
-        """Record it if a copy may not be applied, may be applied twice, or may overwrite newer data."""
+    async def _judged(self, copy: Copy, predicted: Prediction) -> Prediction:
+        """Foresee the risks of a copy. It is sent even if its message is processed, because the session waits."""
         declared = self._declared
         deliveries = deliveries_of(declared, copy.delivery)
-        sending = Prediction(Advice.SEND, "", has_no_marker=predicted.has_no_marker)
-        prediction = self._resubmission.with_risks(declared, copy, sending)
+        prediction = Prediction(Advice.SEND, "", has_no_marker=predicted.has_no_marker)
         if all(is_ignored(declared, delivery) for delivery in deliveries):
-            prediction = prediction.with_risk(_IGNORED)
+            prediction = prediction.with_remark(_IGNORED)
         if len(deliveries) > 1:  # An awaited message is never dropped as given up, but another event of its batch is.
-            prediction = prediction.with_risk(await SessionOrder(declared).risk_from_giving_up(deliveries))
+            prediction = await SessionOrder(declared).with_giving_up(prediction, deliveries)
+
+        prediction = self._resubmission.judged(declared, copy, prediction)
         self.versions_note.consider(copy, prediction)
-        if prediction.risk:
+        if prediction.advice is Advice.SEND and (prediction.risks or prediction.remarks):
             self._at_risk[copy.name] = Result.of(copy.name, prediction)
+        return prediction
 
     @property
-    def warnings(self) -> list[str]:
-        return warnings_for(self._at_risk.values())
+    def remarks(self) -> list[str]:
+        return remarks_on(self._at_risk.values())
 
     def _due(
         self, session: BlockedSession, entries: Sequence[Entry]

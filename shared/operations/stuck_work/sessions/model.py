@@ -7,6 +7,7 @@ from ....idempotency.ordering.backlog import AWAITED, Address
 from ....idempotency.ordering.missing import Entry
 from ....idempotency.storage.store import Body
 from ...pending import Pending
+from ...shown import version_of
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -24,6 +25,15 @@ class BlockedSession(Pending):
     @property
     def first(self) -> Entry:
         return self.entries[0]
+
+    @property
+    def place(self) -> str:
+        return version_of(self.owner, self.partition, self.address.session_id)
+
+    @property
+    def version(self) -> str:
+        """A producer that keeps sending adds to the list, so only the message that blocks the session counts."""
+        return version_of(self.first)
 
     @property
     def full_name(self) -> str:

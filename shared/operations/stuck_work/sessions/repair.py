@@ -5,6 +5,7 @@ again. So the copies are made from peeked messages, and the dead letters are rem
 itself, so a repair that is interrupted, or that runs twice at once, only sends duplicates.
 """
 
+import asyncio
 import math
 from collections.abc import Callable, Sequence
 from contextlib import aclosing, suppress
@@ -18,7 +19,7 @@ from ....idempotency.storage.store import read_latest
 from ...audit.trail import Audit
 from ...environment.renames import caveat_for
 from ...environment.services import Services
-from ...errors import Gaps, InvalidRequest
+from ...errors import Gaps, InvalidRequest, ServiceUnavailable
 from ...failed_messages.dead_letters import DeadLetters
 from ...failed_messages.identification import may_be_strict
 from ...failed_messages.model import FailedMessage
@@ -26,7 +27,10 @@ from ...failed_messages.other_readers import note_other_readers
 from ...failed_messages.redelivery import redelivery_to
 from ...failed_messages.remedies import next_step
 from ...pending import MAX_NAMES
+from ...risks import Risk, RiskKind, Risks, kinds_of, refusal_with_options
+from ...shown import Shown, require_as_shown
 from ...steps import Step
+from ...text import counted, first_names
 from . import blocked, steps
 from .awaited_letters import MissingVersion, lists_of, one_to_send
 from .letters import Obstacle, SessionLetters
@@ -34,6 +38,7 @@ from .model import BlockedSession
 from .names import is_session_name, meanings_of, name_of, names_for
 from .results import Repaired, Results
 
+_NAMES_SHOWN = 10
 _AHEAD = 100
 """About this many copies are under way. If one is rejected, those behind it are dead-lettered again."""
 _MAX_STALL = 60.0
@@ -64,12 +69,17 @@ class Repair:
     audit: Audit | None
     """Records the changes in the audit trail. None makes this a dry run."""
     gaps: Gaps
-    """Receives notes and warnings on the copies, and on dead letters that are left or that someone else removed."""
+    """Receives notes on the copies, and on dead letters that are left or that someone else removed."""
     without: str | None = None
     """The first awaited message, which is to be given up."""
     progress: Progress = lambda *_: None
     selected: list[str] = field(default_factory=list)
     """Receives the names of the sessions. Unlike the id of an awaited message, a name still fits an open session."""
+    risks: Risks = field(default_factory=Risks)
+    shown: Shown | None = None
+    """The sessions as the operator saw them before confirming."""
+    found: list[BlockedSession] = field(default_factory=list)
+    """Receives the blocked sessions as they were at the start."""
 
     async def run(self, names: Sequence[str], report: Callable[[Repaired], None]) -> None:
         """Repair the named sessions, one after another. Raises `InvalidRequest` or `ServiceUnavailable`."""
@@ -80,13 +90,13 @@ class Repair:
         found = await blocked.by_names(self.services, names, may_be_open=self.without is None)
         for session in found:
             blocked.check_repair(self.services, session)
-            if session.risk:
-                self.gaps.warn(session.risk)
         # A session can be open because this command was interrupted. Its dead letters must then still be removed.
         are_open = await self._open_sessions(names, found)
         self.selected.extend([*(session.full_name for session in found), *map(name_of, are_open)])
         if self.without is not None and found:
             found = [blocked.waiting_first_for(found, names[0], self.without)]
+        require_as_shown(found, self.shown)
+        self.found.extend(found)
 
         total = sum(len(session.entries) for session in found)
         passed = 0
@@ -104,7 +114,7 @@ class Repair:
                 aclosing(redelivery_to(self.services, declared)) as redelivery,
                 aclosing(source.feed(consumer)) as feed,
             ):
-                letters = SessionLetters(self.services, source, feed, redelivery, self.audit)
+                letters = SessionLetters(self.services, source, feed, redelivery, self.audit, self.risks)
                 await letters.read()
                 try:
                     for session in own:
@@ -112,7 +122,10 @@ class Repair:
                         result = await self._repair(session, letters, passed, total)
                         if not result.problem:
                             opened.append(session.address)
-                        await results.add(session.address, replace(result, given_up=self.without))
+                        await results.add(session.address, result)
+                except (InvalidRequest, ServiceUnavailable, asyncio.CancelledError):
+                    self._describe_interruption(letters)
+                    raise
                 finally:
                     is_finished = bool(self.audit) and all(session.address in opened for session in own)
                     self._describe_copies(declared, letters, is_finished=is_finished)
@@ -125,16 +138,27 @@ class Repair:
         partitions = {session.address.of_partition for session in repaired} - {session.address for session in repaired}
         return {partition for partition in partitions if not names_for(partition).isdisjoint(names)}
 
+    def _describe_interruption(self, letters: SessionLetters) -> None:
+        if not self.audit:
+            return
+        if letters.sending:
+            self.gaps.note(f"These may or may not have been resubmitted: {first_names(letters.sending, _NAMES_SHOWN)}.")
+        if letters.sent:
+            self.gaps.note(
+                f"The repair has resubmitted {counted(len(letters.sent), 'message')}, whose dead letters are still "
+                f"listed: {first_names(letters.sent, _NAMES_SHOWN)}. Run it again before you discard any."
+            )
+
     def _describe_copies(self, declared: Declared, letters: SessionLetters, *, is_finished: bool) -> None:
-        """Add the notes and warnings about the copies that were sent."""
+        """Add the notes about the copies that were sent."""
         # A repair that has finished shows that the app reads the queue to which the copies went.
         if not is_finished and any(letter.successor for letter in letters.sent.values()):
-            self.gaps.warn(caveat_for(self.services, declared.consumer.name))
+            self.gaps.note(caveat_for(self.services, declared.consumer.name))
         if letters.sent:
             note_other_readers(declared, self.gaps)
         letters.versions_note.report(self.gaps)
-        for warning in letters.warnings:
-            self.gaps.warn(warning)
+        for remark in letters.remarks:
+            self.gaps.note(remark)
 
     async def _open_sessions(self, names: Sequence[str], found: Sequence[BlockedSession]) -> list[Address]:
         """Return the sessions whose names fit none of the `found` ones. Any other name is the id of a message."""
@@ -166,10 +190,14 @@ class Repair:
         def show(waiting: int) -> None:
             self.progress(passed - min(waiting, len(entries)), total)
 
-        if self.without is not None:
-            if letters.may_be_strict(session, entries[0]):
-                self.gaps.warn(_SKIPS_A_STRICT_VERSION)
+        foreseen = list(session.risks)
+        if self.without is not None and letters.may_be_strict(session, entries[0]):
+            foreseen.append(Risk(RiskKind.MISSING_VERSION, _SKIPS_A_STRICT_VERSION))
+        refused = self.risks.refuse(foreseen)
+        if refused:
+            return Repaired(session.name, 0, len(entries), refusal_with_options(refused), risks=kinds_of(refused))
 
+        if self.without is not None:
             # If its dead letter stayed, `status` would advise resubmitting it after its successors.
             batch = await letters.discard_first(session, self.gaps)
             if self.audit:
@@ -177,14 +205,13 @@ class Repair:
             if batch:
                 waiting = len(entries) - 1
                 problem = f"{batch.name} still holds the event that is given up." if waiting else ""
-                return Repaired(session.name, 0, waiting, problem, steps.removing_event(batch))
+                return Repaired(session.name, 0, waiting, problem, steps.removing_event(batch), given_up=self.without)
 
         awaited = entries if self.without is None else entries[1:]
         repair = _SessionRepair(self.services, session, awaited, letters)
         async with self.services.calling(Service.COSMOS, timeout=None):
-            if self.audit:
-                return await repair.follow(show)
-            return await repair.preview()
+            result = await repair.follow(show) if self.audit else await repair.preview()
+        return replace(result, given_up=self.without)
 
 
 def _count_listed(entries: Sequence[Entry]) -> int:
@@ -323,6 +350,13 @@ class _SessionRepair:
         if letter is None:
             step = blocked.not_found(self._services, name, self._address, first)
             return self._result(waiting, f"The first is {label_of(first)}.", step)
+
+        if obstacle.risks:
+            problem = f"{letter.name} was skipped. {obstacle.refusal}"
+            step = steps.despite(
+                name, self._session.first if isinstance(first, MissingVersion) else first, letter, obstacle.risks
+            )
+            return replace(self._result(waiting, problem, step), risks=kinds_of(obstacle.risks))
 
         problem = f"{letter.name} was rejected as {letter.reason}. {letter.description}".rstrip()
         if obstacle.refusal:

@@ -6,6 +6,7 @@ from dataclasses import dataclass, field, replace
 from ....app import Service
 from ....idempotency.ordering.backlog import Address, length_of
 from ...environment.services import Services
+from ...risks import RiskKind
 from ...steps import Step
 from . import blocked, steps
 from .model import BlockedSession
@@ -23,6 +24,8 @@ class Repaired:
     problem: str = ""
     """Why the session is still blocked. Empty if it is open."""
     next_step: Step | None = None
+    risks: Sequence[RiskKind] = ()
+    """The kinds of risk at which the repair has stopped."""
     given_up: str | None = field(default=None, repr=False)
     """The id of the message that the operator has given up."""
 

@@ -1,0 +1,52 @@
+"""Makes a confirmation apply only to the state that the operator was shown.
+
+Between a preview or a question and its answer, someone else can repair an item, and the item can fail again under the
+same name. So each item has a version, which is remembered with the preview and compared before the change.
+"""
+
+import hashlib
+import json
+from collections.abc import Iterable, Mapping
+from typing import Protocol
+
+from .errors import InvalidRequest
+
+CHANGED = "has changed since it was shown, so it was left as it is."
+
+type Shown = Mapping[str, str]
+"""The version of each item that was shown, by its place."""
+
+
+class Versioned(Protocol):
+    @property
+    def name(self) -> str: ...
+
+    @property
+    def place(self) -> str:
+        """Identifies the item, however it was selected."""
+        ...
+
+    @property
+    def version(self) -> str:
+        """Changes when the item changes in a way that could change an operator's decision."""
+        ...
+
+
+def version_of(*state: object) -> str:
+    return hashlib.sha256(json.dumps(state, sort_keys=True, default=str).encode()).hexdigest()
+
+
+def versions_of(items: Iterable[Versioned]) -> dict[str, str]:
+    return {item.place: item.version for item in items}
+
+
+def is_as_shown(item: Versioned, shown: Shown | None) -> bool:
+    """`shown` is None if nothing was shown, as for a script."""
+    return shown is None or shown.get(item.place) == item.version
+
+
+def require_as_shown(items: Iterable[Versioned], shown: Shown | None) -> None:
+    """Raise `InvalidRequest` if one of the items has changed, or was not shown at all."""
+    for item in items:
+        if not is_as_shown(item, shown):
+            raise InvalidRequest(CHANGED, advice="Look at it again.", name=item.name)
