@@ -66,5 +66,6 @@ def _hub(name: str, members: Members, tier: Tier) -> HubSettings:
             "consumerGroups", f"must be at most {tier.consumer_groups}, {DEFAULT_CONSUMER_GROUP} included"
         )
     members.duration(RESUBMISSION_ALLOWANCE)
+    members.texts("readersThatSkipCopies")
     members.finish()
     return HubSettings(name, partitions, tuple(groups.values()), retention)

@@ -124,6 +124,7 @@ def _queue(name: str, members: Members) -> QueueSettings:
 def _topic(name: str, members: Members) -> TopicSettings:
     entrance = _entrance(members)
     subscriptions = members.objects("subscriptions") or {}
+    members.texts("readersThatSkipCopies")
     members.finish()
     return TopicSettings(
         name, entrance, {each: _subscription(name, each, subscriptions[each]) for each in subscriptions}

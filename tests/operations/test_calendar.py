@@ -16,9 +16,10 @@ from azure.servicebus.aio import ServiceBusSession
 from local.event_hubs import EventHubs
 from shared.app import IdempotentApp, Topology
 from shared.cli import operating
-from shared.cli.operating import Operator
 from shared.idempotency import Effect, Holding, Refused, Replace, TransientFailure, UnitOfWork
 from shared.idempotency.clock import SystemClock
+from shared.operations.environment.target import Target
+from shared.operations.risks import OPTION
 from shared.operations.status import backlog
 from shared.operations.stuck_work import outbox
 from shared.parking.reading import ParkedRows
@@ -299,6 +300,14 @@ async def run(incident, *words):
     return await command
 
 
+def is_accepting(anyway, step):
+    return (
+        anyway is step.get("otherwise")
+        and anyway["arguments"][:3] == step["arguments"][:3]
+        and OPTION in anyway["arguments"]
+    )
+
+
 async def follow_advice(incident, answer, rounds=3):
     """Run the commands that `status` prints until it has none. Return what the operator read before each change."""
     told = []
@@ -310,6 +319,7 @@ async def follow_advice(incident, answer, rounds=3):
         steps = choices(groups[0]["next_step"])
         changes = [step for step in steps if step["arguments"][1] not in READS]
         step = next((step for step in changes if answer in step["arguments"]), changes[0])
+        step = next((anyway for anyway in changes if is_accepting(anyway, step)), step)
         told += [earlier["advice"] for earlier in steps[: steps.index(step) + 1]]
 
         words = ["null" if word == "RESULT" else word for word in with_reason(step["arguments"])]
@@ -321,13 +331,13 @@ async def follow_advice(incident, answer, rounds=3):
 
 
 async def resubmit_everything(incident, command):
-    """Return what a dry run prints for an operator who does not read `status`, and whether it would send unwarned."""
+    """Return what a dry run prints for an operator who does not read `status`, and whether it would send a copy."""
     if incident.kind == "session":
         [session] = (await run(incident, "sessions", "list")).json["items"]
         ran = await run(incident, "sessions", "repair", session["name"], "--dry-run")
     else:
         ran = await run(incident, command, "resubmit", "--all", "--dry-run")
-    return ran.out, ran.code == 0 and RISK not in " ".join(ran.json["warnings"])
+    return ran.out, ran.code == 0
 
 
 @pytest.mark.parametrize("days", [1, 40, 400])
@@ -348,8 +358,8 @@ async def test_the_advice_applies_a_message_once_or_announces_the_risk(incident,
     is_warned = days >= row.warned_from
     may_double = row.is_done and is_warned
     if may_double:
-        output, is_sent_unwarned = await resubmit_everything(incident, group["command"])
-        assert not is_sent_unwarned
+        output, is_sent = await resubmit_everything(incident, group["command"])
+        assert not is_sent
         assert "Not previously processed" not in output
         assert "key is free" not in status.out
 
@@ -382,18 +392,19 @@ async def test_an_old_archive_of_entities_is_replayed_with_a_warning(incident, t
 
 @pytest.mark.parametrize(("name", "store", "days"), [("dead letter of an entity, deleted", "cosmos", 40)])
 @pytest.mark.parametrize("command", [("replay", "payments", "archive.jsonl"), ("dead-letters", "resubmit", "--all")])
-async def test_a_person_is_asked_before_a_deleted_entity_is_created_again(incident, tmp_path, monkeypatch, command):
+async def test_a_person_is_told_before_a_deleted_entity_is_created_again(incident, tmp_path, monkeypatch, command):
     entry = {"messageId": ID, "body": BODY, "enqueuedAt": incident.calendar.now().isoformat()}
     (tmp_path / "archive.jsonl").write_text(json.dumps(entry))
     await entity_deleted(incident)
     await incident.calendar.reach_present()
 
-    questions = []
     monkeypatch.chdir(tmp_path)
-    monkeypatch.setattr(Operator, "_can_be_asked", True)
-    monkeypatch.setattr(operating, "confirmed", lambda _, text: questions.append(text) or "anyway" not in text)
+    monkeypatch.setattr(Target, "is_deployed", True)
+    monkeypatch.setattr(Target, "is_named", property(lambda _: False, lambda *_: None))
+    monkeypatch.setattr(operating, "is_interactive", lambda _: True)
+    monkeypatch.setattr(operating, "confirmed", lambda *_: command[0] != "replay")
     ran = await incident.hotel.cli(*command, *WHY)
     await incident.route.drain()
 
-    assert (ran.code, RISK in ran.err, "Continue anyway?" in questions[-1]) == (2, True, True)
+    assert (ran.code, RISK in ran.out + ran.err) == (2 if command[0] == "replay" else 1, True)
     assert await incident.work() == 1

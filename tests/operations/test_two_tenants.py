@@ -35,7 +35,7 @@ from tests.support.hotel import booking
 from tests.support.hotel_failures import reject
 from tests.support.hotel_sessions import settle_next, working
 from tests.support.hotel_states import REFUSAL
-from tests.support.terminal import WHY, at_terminal, choices, with_reason
+from tests.support.terminal import WHY, choices, with_reason
 
 APP = "tests.operations.tenants_app:app"
 KEY = DeduplicationKey("bookings", "bookings", (7,)).digest
@@ -391,31 +391,33 @@ async def test_the_id_of_a_discarded_message_selects_only_its_own_call(hotel, au
 
 @pytest.mark.parametrize(("section", "fail"), [("dead-letters", dead_letter), ("parked", parked)])
 @pytest.mark.parametrize(
-    ("action", "option", "value", "warns"),
+    ("action", "option", "value", "is_refused"),
     [
         ("discard", "message-id", "7", True),
         ("resubmit", "message-id", "7", True),
-        ("discard", "reason", "Refused", True),
+        ("discard", "reason", "Refused", False),
         ("resubmit", "reason", "Refused", False),
     ],
 )
-async def test_a_filter_selects_every_match_and_names_their_partitions(
-    hotel, section, fail, action, option, value, warns
+async def test_a_filter_by_id_is_refused_and_one_by_reason_selects_every_partition(
+    hotel, section, fail, action, option, value, is_refused
 ):
     for tenant in ("acme", "birch"):
         if fail is parked and option == "message-id":  # Only a message id selects several parked events.
             await hotel.park(invoice(tenant), "7")
         else:
             await fail(hotel, tenant)
-    warning = "selects messages of 2 partitions: acme, birch."
+    form = {option.replace("-", "_"): value}
 
     async with console_for(hotel.services) as console:
-        preview = await console.post(f"/{section}/{action}", listed="yes", **{option.replace("-", "_"): value})
+        await console.post(f"/{section}/{action}", 409 if is_refused else 200, listed="yes", **form)
     ran = await hotel.cli(section, action, f"--{option}", value, *WHY, "--json")
 
-    assert (warning in preview, warning in ran.err, ran.code) == (warns, warns, 0)
-    assert any(warning in text for text in ran.json["warnings"]) == warns
-    assert sorted(result["partitions"] for result in ran.json["results"]) == [["acme"], ["birch"]]
+    if is_refused:
+        assert (ran.code, "7 is ambiguous" in ran.err) == (2, True)
+        assert (await hotel.cli.json(section, "list"))["count"] == 2
+    else:
+        assert sorted(result["partitions"] for result in ran.json["results"]) == [["acme"], ["birch"]]
 
 
 @pytest.fixture
@@ -447,12 +449,15 @@ ONLY_LOGGED = "Nothing records the partition of first. It selects the only item 
         (discarded, "bookings", "audit show first"),
     ],
 )
-async def test_an_id_that_only_the_log_knows_still_works_with_a_warning(hotel, log, fail, consumer, command):
+async def test_an_id_that_only_the_log_knows_is_a_risk(hotel, log, fail, consumer, command):
     await fail(hotel, "birch")
     await log(consumer)
 
     ran = await hotel.cli(*command.split(), "--json")
-    assert any(note.startswith(f"{ONLY_LOGGED} birch.") for note in ran.json["notes"]), ran
+    assert f"{ONLY_LOGGED} birch." in ran.out, ran
+    if "--dry-run" in command:
+        assert (ran.code, "--accept-risk wrong-item" in ran.out) == (1, True)
+        await hotel.cli.json(*command.split(), "--accept-risk", "wrong-item")
 
     # A dead letter shows whose message it is. It has no call, blocks no session and has no original.
     message = ServiceBusMessage(invoice("acme"), message_id="first", session_id="north" if fail is blocked else None)
@@ -460,17 +465,12 @@ async def test_an_id_that_only_the_log_knows_still_works_with_a_warning(hotel, l
     assert (await hotel.cli(*command.split())).code == 2
 
 
-@pytest.mark.parametrize("command", ["effects lift first", "dead-letters discard --message-id 7"])
-async def test_a_person_is_shown_the_partitions_first_and_can_decline(hotel, log, tmp_path, command):
+async def test_an_item_that_may_be_another_tenants_is_left_unchanged(hotel, log):
     await unaccounted(hotel, "birch")
     await log("bookings")
-    if "discard" in command:
-        await dead_letter(hotel, "acme")
     before = await everything_of(hotel, "birch")
-    select_azd_environment(tmp_path, hotel.cli.settings)
 
-    ran = await at_terminal(tmp_path, "--app", APP, *command.split(), *WHY, answers="yn")
+    report = await hotel.cli.json("effects", "lift", "first", *WHY, code=1)
 
-    warning, question, _ = ran.out.partition("Continue anyway?")
-    assert (ran.code, "birch" in warning, bool(question)) == (2, True, True), ran
+    assert [item["risks"] for item in report["skipped"]] == [["wrong-item"]]
     assert await everything_of(hotel, "birch") == before

@@ -23,7 +23,7 @@ async def test_the_log_and_the_audit_table_record_the_same_actions(hotel, caplog
     caplog.set_level(logging.INFO, "idempotency.operators")
     subjects = [Subject(f"bookings:{number}", "é" * 120) for number in range(101)]
     async with Audit(hotel.services, "operator", "Fixed.").recording("Resubmitted", subjects):
-        assert {each.outcome for each in await find_actions(hotel.services)} == {"started"}
+        assert {each.outcome.partition(":")[0] for each in await find_actions(hotel.services)} == {"unknown"}
     names = {"who": "who", "action": "action", "subject": "subject", "message_id": "messageId", "why": "why"}
     written = [{names[name]: getattr(each, name) for name in names} for each in await find_actions(hotel.services)]
     logged = [vars(record) for record in caplog.records if record.name == "idempotency.operators"]
@@ -32,11 +32,11 @@ async def test_the_log_and_the_audit_table_record_the_same_actions(hotel, caplog
     assert gaps.notes
 
 
-async def test_a_failed_change_is_recorded_as_failed(hotel) -> None:
+async def test_a_change_that_ends_in_an_error_is_recorded_as_unknown(hotel) -> None:
     with pytest.raises(ServiceUnavailable):
         async with Audit(hotel.services, "operator", "Fixed.").recording("unblock", [Subject("stays:1", "m")]):
             raise ServiceUnavailable("Cosmos DB is unavailable.")
-    assert [each.outcome for each in await find_actions(hotel.services)] == ["failed: Cosmos DB is unavailable"]
+    assert [each.outcome for each in await find_actions(hotel.services)] == ["unknown: Cosmos DB is unavailable"]
 
 
 async def test_an_edit_is_previewed_and_recorded_with_its_original(hotel, tmp_path) -> None:

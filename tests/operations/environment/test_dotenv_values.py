@@ -55,7 +55,7 @@ async def fee(hotel):
 
 
 @pytest.mark.parametrize("command", ["replay", "resubmit"])
-async def test_a_person_is_asked_and_a_script_is_warned_before_the_handler_runs(hotel, prod, tmp_path, command):
+async def test_the_handler_runs_with_local_values_only_if_that_risk_is_accepted(hotel, prod, tmp_path, command):
     words = ["replay", "bookings", "m.jsonl"]
     if command == "resubmit":
         words = ["parked", "resubmit", await hotel.park(booking("1"), "e")]
@@ -63,25 +63,22 @@ async def test_a_person_is_asked_and_a_script_is_warned_before_the_handler_runs(
     preview = await at_terminal(tmp_path, *words, "--dry-run")
     assert (WARNING in preview.out, "[y/N]" in preview.out) == (True, False)
 
-    declined = await at_terminal(tmp_path, *words, *WHY, answers="n" if command == "replay" else "yn")
-    assert (declined.code, await fee(hotel)) == (2, None)
-    assert WARNING in declined.out.partition("Continue anyway?")[0]
+    refused = await at_terminal(tmp_path, *words, *WHY, "--settings", prod)
+    assert (refused.code, await fee(hotel)) == (2 if command == "replay" else 1, None)
+    assert (WARNING in refused.out, "--accept-risk local-settings" in refused.out) == (True, True)
 
-    script = await at_terminal(tmp_path, *words, *WHY, "--settings", prod)
-    assert (script.code, await fee(hotel)) == (0, "1")
-    assert WARNING in script.out.partition("The handler runs.")[0]
+    accepted = await at_terminal(tmp_path, *words, *WHY, "--settings", prod, "--accept-risk", "local-settings")
+    assert (accepted.code, await fee(hotel)) == (0, "1")
 
 
 @pytest.mark.parametrize("reading", ['dotenv_values(".env")["FeeCents"]', '(load_dotenv(), os.environ["FeeCents"])[1]'])
-async def test_a_script_is_warned_if_the_handler_itself_reads_the_file(hotel, prod, tmp_path, reading):
+async def test_it_is_a_risk_if_the_handler_itself_reads_the_file(hotel, prod, tmp_path, reading):
     code = CODE.replace("load_dotenv()", "from dotenv import dotenv_values").replace('"fee": FEE', f'"fee": {reading}')
     (tmp_path / "function_app.py").write_text(code)
 
-    ran = await asyncio.to_thread(run_in, tmp_path, "replay", "bookings", "m.jsonl", *WHY, "--json")
+    ran = await asyncio.to_thread(run_in, tmp_path, "replay", "bookings", "m.jsonl", *WHY, "--settings", prod)
 
-    assert await fee(hotel) == "1"
-    [warning] = ran.json["warnings"]
-    assert "FEECENTS" in warning
+    assert (ran.code, await fee(hotel), "FEECENTS" in ran.err) == (2, None, True)
 
 
 async def test_a_command_that_runs_no_handler_is_quiet(hotel, prod, tmp_path):
@@ -90,7 +87,7 @@ async def test_a_command_that_runs_no_handler_is_quiet(hotel, prod, tmp_path):
     assert (ran.code, ".env" in ran.out) == (0, False)
 
 
-async def test_the_consoles_preview_warns(hotel, prod, tmp_path, monkeypatch):
+async def test_the_consoles_preview_names_the_risk(hotel, prod, tmp_path, monkeypatch):
     services = Services.of(app, Target("the test", hotel.cli.settings))
     services.before_import = BeforeImport(tmp_path, dict(os.environ), {})
     monkeypatch.setenv("FeeCents", "1")

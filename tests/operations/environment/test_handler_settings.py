@@ -31,7 +31,9 @@ REFERENCES = ["akvs://subscription/vault/name", "@Microsoft.KeyVault(SecretUri=h
 
 
 @pytest.fixture
-def deploy(hotel, tmp_path):
+def deploy(hotel, tmp_path, monkeypatch):
+    monkeypatch.setenv("AZURE_ENV_NAME", "prod")
+
     def deploy(settings, marked=True) -> Path:
         file = select_azd_environment(tmp_path, {})
         return write_settings(file, hotel.cli.settings | settings, **({"DeployedValues": True} if marked else {}))

@@ -15,6 +15,7 @@ from shared.idempotency import Refused, UnitOfWork
 from shared.operations.doctor import event_hubs, service_bus
 from shared.operations.environment.services import Services
 from shared.operations.environment.target import Target
+from shared.operations.failed_messages.other_readers import risk_for_readers, unprotected_readers
 from shared.operations.status import backlog, problems
 from tests.support.console import console  # noqa: F401
 from tests.support.terminal import WHY, with_reason
@@ -97,7 +98,7 @@ async def test_a_successor_gets_only_the_dead_letters_of_the_selected_entity(fai
 
 
 async def test_the_advice_of_resubmit_for_one_entity_leaves_the_dead_letters_of_the_others(failed):
-    resubmit = ("dead-letters", "resubmit", "--all", *WHY)
+    resubmit = ("dead-letters", "resubmit", "--all", "--accept-risk", "other-readers", *WHY)
     results = (await failed.cli.json(*resubmit, code=1))["results"]
     [advice] = [result["detail"] for result in results if result["name"] == "earlier:1"]
 
@@ -231,15 +232,17 @@ async def test_resubmit_notes_other_readers_only_if_it_sends_to_a_topic(failed, 
         return (await failed.cli.json("dead-letters", "resubmit", name, *options, *more, code=code))["notes"]
 
     assert await notes("orders:1") == await notes("news/ours:1", "--body", __file__, code=1) == []
-    [note] = await notes("news/ours:1")
+    [note] = await notes("news/ours:1", "--accept-risk", "other-readers")
     assert "every subscription of the topic news" in note
 
 
 async def test_the_preview_of_a_parked_event_notes_the_other_readers_of_its_hub(shop, console):  # noqa: F811
     name = await shop.park(b'{"room": "1"}', "e", consumer="doors/ours")
-    [note] = (await shop.cli.json("parked", "resubmit", name, "--dry-run"))["notes"]
+    [note] = (await shop.cli.json("parked", "resubmit", name, "--dry-run", "--accept-risk", "other-readers"))["notes"]
     assert "every consumer group of the hub doors" in note
-    assert "every consumer group of the hub doors" in await console.post("/parked/resubmit", name=name)
+    assert "every consumer group of the hub doors" in await console.post(
+        "/parked/resubmit", name=name, accept="other-readers"
+    )
 
 
 async def test_the_preview_of_a_repair_notes_the_other_readers_of_its_topic(shop, console):  # noqa: F811
@@ -253,3 +256,57 @@ async def test_the_preview_of_a_repair_notes_the_other_readers_of_its_topic(shop
     [note] = (await shop.cli.json("sessions", "repair", "steps:1", "--dry-run"))["notes"]
     assert "every subscription of the topic steps" in note
     assert "every subscription of the topic steps" in await console.post("/sessions/repair", name="steps:1")
+
+
+async def test_a_copy_that_would_reach_another_apps_subscription_is_skipped(failed):
+    report = await failed.cli.json("dead-letters", "resubmit", "orders:1", "news/ours:1", *WHY, code=1)
+
+    assert {result["name"]: result["risks"] for result in report["results"]} == {
+        "news/ours:1": ["other-readers"],
+        "orders:1": [],
+    }
+    assert "news/ours:1" in await listed(failed)
+
+
+def readers_of_sales(topic, settings):
+    """The topic also has a consumer, a `once` function and the plain function `mail` of this app."""
+    sales = IdempotentApp(database="shop", topology=Topology.from_json({"topics": {"sales": topic}}))
+    options = {"container": sales.container("rooms", partition_key="/room"), "partition": "room"}
+    for name in ("ledger", "figures"):
+        sales.on_subscription("sales", name, function_name=name, **options)(book)
+
+    @sales.service_bus_topic_trigger("message", "ServiceBusConnection", "sales", "labels", data_type="binary")
+    @sales.once("labels", identity=lambda message: message.message_id, in_doubt="repeat")
+    def label(message: func.ServiceBusMessage): ...
+
+    @sales.service_bus_topic_trigger("message", "ServiceBusConnection", "sales", "mail")
+    def mail(message: func.ServiceBusMessage): ...
+
+    services = Services.of(sales, Target("the test", settings))
+    return unprotected_readers(services, services.consumers["sales/ledger"])
+
+
+REFUNDS = {"subscriptions": {"tax": {"rules": {"refunds": {"correlationFilter": {"label": "Refunded"}}}}}}
+
+
+@pytest.mark.parametrize(
+    ("topic", "settings", "subject", "reached"),
+    [
+        ({}, {}, "Paid", "reaches sales/mail,"),
+        ({"readersThatSkipCopies": ["Mail"]}, {}, "Paid", ""),
+        (REFUNDS, {}, "Paid", "reaches sales/mail,"),
+        (REFUNDS, {}, "Refunded", "reaches sales/mail and sales/tax,"),
+        ({"readersThatSkipCopies": ["mail"]}, EXISTING, "Paid", "reaches any reader in the existing namespace"),
+        ({"readersThatSkipCopies": ["*"]}, EXISTING, "Paid", ""),
+    ],
+)
+def test_only_a_reader_that_gets_a_copy_and_may_apply_it_is_a_risk(topic, settings, subject, reached):
+    risk = risk_for_readers(readers_of_sales(topic, settings), subject)
+    assert (reached in risk, bool(risk)) == (True, bool(reached))
+
+
+async def test_a_successor_for_all_is_refused_if_it_would_take_several_entities(shop, invoices):
+    ran = await shop.cli("dead-letters", "resubmit", "--all", "--to", "orders", *WHY)
+
+    assert (ran.code, "earlier, invoices" in ran.err) == (2, True)
+    assert len(await listed(shop)) == 2 * len(invoices)

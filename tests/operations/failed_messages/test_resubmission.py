@@ -205,7 +205,8 @@ async def test_expiring_locks_neither_hide_a_message_nor_cause_an_endless_wait(
     monkeypatch.setattr(dead_letters._Queue, "_connect", lambda _: Receiver())
     monkeypatch.setattr(dead_letters._Queue, "opened", lambda _, message: message.sequence_number)
     source = dead_letters.DeadLetters(Services.of(app, Target("none", {})))
-    async with aclosing(source.open([SimpleNamespace(name="bookings:3", consumer="bookings")], lock=True)) as batches:
+    wanted = SimpleNamespace(name="bookings:3", consumer="bookings", body_bytes=10)
+    async with aclosing(source.open([wanted], lock=True)) as batches:
         if reached is None:
             with pytest.raises(NotOpened, match=r"bookings:3 .* too far back .* lockDuration"):
                 await anext(batches)

@@ -12,10 +12,11 @@ from shared.operations.environment.services import Services
 from shared.operations.environment.target import Target
 from shared.operations.errors import ServiceUnavailable
 from shared.operations.failed_messages.dead_letters import DeadLetters
+from shared.operations.failed_messages.discard import Discard
 from shared.operations.failed_messages.lock_errors import NotOpened
 from shared.operations.failed_messages.model import Selection
 from shared.operations.failed_messages.parked import ParkedEvents
-from shared.operations.failed_messages.resubmission import Discard, Resubmission
+from shared.operations.failed_messages.resubmission import Resubmission
 from shared.parking.reading import ParkedRows
 from tests.operations.failed_messages.test_once_commands import shop, stop  # noqa: F401
 from tests.support.hotel import booking
@@ -121,7 +122,8 @@ async def test_a_command_whose_lock_expired_says_what_became_of_the_message(hote
         said = await slow()
     truth = "was not discarded" if first is Discard else "was resubmitted or processed"
     outcomes = dict(await audited(hotel.services))
-    assert (truth in said, truth in outcomes[STATES[first]], outcomes[STATES[second]]) == (True, True, "succeeded")
+    assert (truth in said, outcomes[STATES[second]]) == (True, "succeeded")
+    assert outcomes[STATES[first]].partition(":")[0] == ("unknown" if first is Discard else "succeeded")
     if source is ParkedEvents:
         assert (await states(hotel.services), await hotel.nights("1")) == (["Resubmitted"], 1)
     else:

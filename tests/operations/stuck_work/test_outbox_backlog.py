@@ -167,8 +167,8 @@ async def test_a_failure_lets_no_message_overtake_and_a_second_run_continues(hot
         return await commit(partition, operations)
 
     async def send():
-        async for item in outbox_backlog.send_all(hotel.services, items, Audit(hotel.services, "me", "Restored.")):
-            sent.append(item.name)
+        audit = Audit(hotel.services, "me", "Restored.")
+        await outbox_backlog.send_all(hotel.services, items, audit, lambda item: sent.append(item.name))
 
     monkeypatch.setattr(hotel.rooms, "commit", failing_once)
     with pytest.raises(ServiceUnavailable):
@@ -177,6 +177,7 @@ async def test_a_failure_lets_no_message_overtake_and_a_second_run_continues(hot
     assert await queued(hotel) == sent == remaining[:5]
     actions = await find_actions(hotel.services)
     assert [action.subject for action in actions if (action.action, action.outcome) == ("send", "succeeded")] == sent
+    assert [action.subject for action in actions if action.outcome.startswith("unknown")] == [names[6]]
 
     await hotel.cli.json("outbox", "send", "--all", *WHY)
     assert await queued(hotel) == remaining

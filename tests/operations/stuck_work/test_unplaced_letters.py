@@ -105,7 +105,7 @@ async def test_a_repair_before_the_deployment_warns_and_loses_nothing(hotel, che
         assert MOVING in (await renamed.cli(*words)).out
 
     monkeypatch.setattr(session_repair, "_MAX_STALL", 0)
-    assert f"Warning: {MOVING}" in (await renamed.cli("sessions", "repair", "first:1", *WHY)).out
+    assert f"Note: {MOVING}" in (await renamed.cli("sessions", "repair", "first:1", *WHY)).out
     assert (await next_step(renamed))["advice"].startswith(MOVING)
     await assert_continues(renamed, "second", nights=2)
 
