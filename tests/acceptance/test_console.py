@@ -43,7 +43,7 @@ async def test_dead_lettered_order_is_edited_and_resubmitted_in_the_browser(stac
             await page.until("document.body?.innerText.includes('1 resubmitted')")
             await desk.until_quiet()
             assert await document_counts(desk, "PG1") == PROCESSED_ONCE
-            await page.goes_to(str(server.make_url("/story").with_query(id="PG1/placed")))
+            await page.goes_to(str(server.make_url("/history").with_query(id="PG1/placed")))
             assert "place_order" in await page.until(
                 "document.readyState == 'complete' && document.querySelector('svg')?.textContent"
             )

@@ -220,10 +220,10 @@ async def test_a_long_list_is_paged_and_the_links_keep_the_filter(hotel, operato
 async def test_resolving_a_call_requires_json_and_is_previewed_and_audited(hotel, operator, client) -> None:
     await operator.sign_in(client)
     await hotel.deliver(booking("1", fault="Uncertain"), "m")
-    [name] = re.findall(r'name="name" value="([^"]+)"', await (await client.get("/claims")).text())
+    [name] = re.findall(r'name="name" value="([^"]+)"', await (await client.get("/effects")).text())
     form = {"name": name, "effect": "charge", "answer": "done"}
-    assert (await operator.posts(client, "/claims/resolve", **form, result="taken")).status == 409
-    shown = await (await operator.posts(client, "/claims/resolve", **form, result='{"chargeId": "7"}')).text()
+    assert (await operator.posts(client, "/effects/resolve", **form, result="taken")).status == 409
+    shown = await (await operator.posts(client, "/effects/resolve", **form, result='{"chargeId": "7"}')).text()
     assert (await find_actions(hotel.services), "chargeId" in shown) == ([], True)
     [plan] = re.findall(r'name="plan" value="([^"]+)"', shown)
     assert (await operator.posts(client, "/do", plan=plan, why="They say so.")).status == 200

@@ -206,8 +206,9 @@ class Source:
         self.declared = hotel.services.consumers.get(name)
 
     async def resubmit(self, *options):
-        """Return the warnings."""
-        return (await self.hotel.cli(self.command, "resubmit", "--all", *options, "--json")).json["warnings"]
+        """Return the kinds of risk for which messages were skipped."""
+        ran = await self.hotel.cli(self.command, "resubmit", "--all", *options, "--json")
+        return [kind for result in ran.json["results"] for kind in result["risks"]]
 
 
 class Queue(Source):
@@ -400,7 +401,8 @@ async def copy_of_a_copy(source, live):
 async def repaired(source, live):
     """No app reads the copies during the repair, so the sessions stay blocked."""
     names = [item["name"] for item in (await source.hotel.cli.json("sessions", "list", code=1))["items"]]
-    assert (await source.hotel.cli.json("sessions", "repair", *names, *WHY, code=1))["warnings"] == []
+    report = await source.hotel.cli.json("sessions", "repair", *names, *WHY, code=1)
+    assert not any(result["risks"] for result in report["results"])
     await source.deliver()
 
 

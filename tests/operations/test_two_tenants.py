@@ -200,7 +200,6 @@ SELECT_NO_STORED_ITEM = {
     *("GET /", "GET /queued", "GET /effects", "GET /sessions", "GET /outbox", "GET /style.css", "POST /documents"),
 }
 CONTINUE_ANOTHER_PAGE = {"GET /do", "POST /do", "POST /dead-letters/one", "POST /parked/one", "GET /audit/original"}
-OLD_PATHS = {"GET /claims", "GET /lines", "GET /story"}
 
 
 def console_requests():
@@ -225,7 +224,7 @@ def test_every_command_and_console_action_has_a_row():
         required |= {f"{name} {subcommand}" for subcommand in getattr(command, "commands", ())} or {name}
 
     covered = {" ".join(re.split("[ ?]", row.request)[:words]) for row in ROWS for words in (1, 2)}
-    assert required - covered == SELECT_NO_STORED_ITEM | CONTINUE_ANOTHER_PAGE | OLD_PATHS
+    assert required - covered == SELECT_NO_STORED_ITEM | CONTINUE_ANOTHER_PAGE
 
 
 async def everything_of(hotel, tenant):

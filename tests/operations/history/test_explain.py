@@ -86,7 +86,7 @@ async def shown(app: Any) -> str:
     auth = Auth()
     async with TestClient(TestServer(site(app.services, auth))) as client:
         await client.get("/style.css", params={"token": auth.token or ""})
-        return await (await client.get("/story", params={"id": ORDER_ID})).text()
+        return await (await client.get("/history", params={"id": ORDER_ID})).text()
 
 
 async def test_duplicates_are_listed_in_order_after_the_first_processing(insights: str, hotel) -> None:
