@@ -51,8 +51,6 @@ logger.info("Logging to standard output.")
 """
 BLAME = re.compile("did not respond in time|is unavailable|no response|denied access")
 LEFT_OUT = "may be left out, because its code failed slowly"
-SPANS = "The filter selects messages of 4 partitions"
-MAY_SPAN = "The filter may span partitions"
 ROOMS = ["acme", "birch", "cedar", "douglas"]
 
 
@@ -248,14 +246,15 @@ async def test_a_list_shows_the_partitions_that_it_can_read(hotel, command, cons
 
 
 @pytest.mark.parametrize("option", ["--dry-run", "--why Test"])
-@pytest.mark.parametrize(("state", "warning"), [(SLOW, SPANS), (DOWN, MAY_SPAN)])
+@pytest.mark.parametrize("state", [SLOW, DOWN])
 @pytest.mark.parametrize(("consumer", "section"), [("agency", "dead-letters"), ("portal", "parked")])
-async def test_a_filter_warns_of_other_partitions(hotel, command, consumer, section, state, warning, option):
+async def test_a_discard_by_consumer_does_not_depend_on_the_partitions(
+    hotel, command, consumer, section, state, option
+):
     await fail(hotel, consumer)
 
     ran = await command(f"{section} discard --consumer {consumer} {option}", state)
 
-    assert [text.startswith(warning) for text in ran.json["warnings"]] == [True]
     assert ran.json["counts"] == {"discarded": 4}
 
 

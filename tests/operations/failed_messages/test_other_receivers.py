@@ -19,7 +19,10 @@ from .test_once_copies import properties_of, publish, repair  # noqa: F401
 
 APP = f"{__name__}:app"
 app = IdempotentApp(
-    database="hotel", topology=Topology.from_json({"topics": {"news": {"subscriptions": {"mail": {}}}}})
+    database="hotel",
+    topology=Topology.from_json(
+        {"topics": {"news": {"subscriptions": {"mail": {}}, "readersThatSkipCopies": ["mail"]}}}
+    ),
 )
 app.queue("mail")
 app.on_subscription("news", "ledger", name="ledger", function_name="ledger", sessions=True, **COMMON)(book)
