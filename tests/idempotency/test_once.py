@@ -23,7 +23,7 @@ from shared.idempotency import (
     TransientFailure,
 )
 from shared.idempotency.errors import Contended
-from shared.idempotency.once import NO_FINGERPRINT, CopyHints, Once, Outage, Run
+from shared.idempotency.once import NO_FINGERPRINT, CopyHints, Once, Run
 from shared.stores.memory import MemoryStore
 from shared.testing.fakes.loop import Loop, VirtualClock
 from tests.support.faulty_store import FaultyStore
@@ -287,47 +287,6 @@ def test_a_long_outage_fails_the_call_without_running_it():
     world.store.on_commit += [OUTAGE] * 1_000
     assert (world.run(world.call()), world.runs) == (OUTAGE, [])
     assert 230 <= world.loop.time() <= 240
-
-
-def test_a_store_that_was_down_is_waited_for_again_once_it_has_answered():
-    world = World()
-    outage = Outage(is_store_down=True)
-    world.store.on_commit += [OUTAGE]
-    assert world.run(world.call(outage=outage)) is OUTAGE
-    world.store.on_commit += [None, None, OUTAGE]  # The claim, the copy's try, and the first try to record the result.
-    world.store.on_read += [None, OUTAGE]
-    _, copy = world.run(world.call(seconds=5, outage=outage), world.call(after=1, outage=outage))
-    assert copy.result == "run 1"
-
-
-def test_a_timeout_does_not_skip_a_store_that_has_answered_the_same_call():
-    world, outage = World(), Outage(is_store_down=True)
-    timeout = TransientFailure("The store did not respond.")
-    timeout.__cause__ = TimeoutError()
-    world.store.on_read += [None] + [timeout] * 1_000
-    _, copy = world.run(world.call(seconds=300), world.call(after=1, outage=outage))
-    assert (copy, outage) == (timeout, Outage(is_store_down=True))
-
-
-def test_a_late_timeout_does_not_skip_a_store_that_has_answered_a_concurrent_call():
-    world, outage = World(), Outage(is_store_down=True)
-    commit = world.store.commit
-
-    async def time_out(*_):
-        world.store.commit = commit
-        await asyncio.sleep(10)
-        raise TransientFailure("The store did not respond.") from TimeoutError()
-
-    async def concurrent_call():
-        result = await world.call(after=1, outage=outage)
-        outage.is_store_down = False  # The function's wrapper records the answer.
-        return result
-
-    world.store.commit = time_out
-    late, concurrent, copy = world.run(
-        world.call(outage=outage), concurrent_call(), world.call(after=11, outage=outage)
-    )
-    assert (type(late), concurrent, type(copy)) == (TransientFailure, "ran", Duplicate)
 
 
 def test_a_message_that_cannot_be_parked_is_not_acknowledged():

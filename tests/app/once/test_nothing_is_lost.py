@@ -25,30 +25,28 @@ HOSTS = {
     "Durable activity": ("Durable activity", None, "reports"),
     "HTTP": ("HTTP", None, "reports"),
     "HTTP streams": ("HTTP streams", None, "reports"),
-    "Event Hubs": ("Event Hubs", None, "skips"),
-    "Kafka": ("Kafka", None, "skips"),
-    "Change feed": ("Change feed", None, "skips"),
-    "Event Hubs with retries": ("Event Hubs", "-1", "keeps"),
-    "Change feed with retries": ("Change feed", "-1", "keeps"),
+    "Event Hubs": ("Event Hubs", "-1", "keeps"),
+    "Kafka": ("Kafka", "-1", "keeps"),
+    "Change feed": ("Change feed", "-1", "keeps"),
     "Timer": ("Timer", "4", "drops"),
     "SQL": ("SQL", None, "drops"),
 }
 FATES = {
-    # The fault, and the message's fate if the host keeps, reports, skips or (after retries) drops a failure.
-    "none": (DONE, DONE, DONE, DONE),
-    "raises": (DONE, DONE, LOST, DONE),
-    "is cancelled": (DONE, DONE, LOST, DONE),
-    "crashes": (DONE, DONE, DONE, DONE),
-    "bad message": (PARKED, KEPT, PARKED, PARKED),
-    "wrong field in identity": (PARKED, KEPT, PARKED, PARKED),
-    "wrong method in identity": (KEPT, KEPT, PARKED, PARKED),
-    "missing import in identity": (KEPT, KEPT, PARKED, PARKED),
-    "outage in identity": (DONE, DONE, PARKED, PARKED),
-    "store is down": (DONE, DONE, DONE, DONE),
-    "store is down, bad message": (PARKED, KEPT, DONE, PARKED),
-    "store is down, exceptions are only logged": (DONE, DONE, DONE, DONE),
+    # The fault, and the message's fate if the host keeps, reports or (after retries) drops a failure.
+    "none": (DONE, DONE, DONE),
+    "raises": (DONE, DONE, DONE),
+    "is cancelled": (DONE, DONE, DONE),
+    "crashes": (DONE, DONE, DONE),
+    "bad message": (PARKED, KEPT, PARKED),
+    "wrong field in identity": (PARKED, KEPT, PARKED),
+    "wrong method in identity": (KEPT, KEPT, PARKED),
+    "missing import in identity": (KEPT, KEPT, PARKED),
+    "outage in identity": (DONE, DONE, PARKED),
+    "store is down": (DONE, DONE, DONE),
+    "store is down, bad message": (PARKED, KEPT, PARKED),
+    "store is down, exceptions are only logged": (DONE, DONE, DONE),
 }
-PARKS_FAULTS = ("Event Grid", "Event Hubs with retries", "Change feed with retries")
+PARKS_FAULTS = ("Event Grid", "Event Hubs", "Kafka", "Change feed")
 """A fault that lasts would make these hosts drop the message after a day, or block its partition."""
 STOPS_AFTER = {
     "repeat": (),
@@ -125,7 +123,7 @@ class Scenario:
         is_acknowledged = False
         while not is_acknowledged and self.deliveries < TRIES:
             with suppress(Crash):  # Every host delivers the message again after a crash.
-                is_acknowledged = await self.deliver() or self.on_failure == "skips"
+                is_acknowledged = await self.deliver()
         if self.done:
             return DONE
         if self.on_failure == "reports":  # A client or an orchestrator takes success to mean that the work is done.
@@ -147,20 +145,12 @@ def looping(work, is_async):
     return read_async if is_async else read
 
 
-CASES = [
-    (host, in_doubt)
-    for host, (_, _, on_failure) in HOSTS.items()
-    for in_doubt in STOPS_AFTER
-    if on_failure != "skips" or in_doubt == "repeat"  # The app would not start.
-]
-
-
-@pytest.mark.filterwarnings("ignore:.*a copy will not get its result")  # HTTP streams return an unannotated response.
 @pytest.mark.parametrize("fault", FATES)
-@pytest.mark.parametrize(("host", "in_doubt"), CASES)
+@pytest.mark.parametrize("in_doubt", STOPS_AFTER)
+@pytest.mark.parametrize("host", HOSTS)
 async def test_no_work_is_lost_that_the_plain_function_would_have_done(host, in_doubt, fault):
     on_failure = HOSTS[host][2]
-    expected = FATES[fault][["keeps", "reports", "skips", "drops"].index(on_failure)]
+    expected = FATES[fault][["keeps", "reports", "drops"].index(on_failure)]
     if fault == "missing import in identity" and host in PARKS_FAULTS:
         expected = PARKED
     if fault in STOPS_AFTER[in_doubt]:
@@ -174,5 +164,4 @@ async def test_no_work_is_lost_that_the_plain_function_would_have_done(host, in_
 
         if fate == DONE:
             await protected.deliver()
-            ran_unprotected = on_failure == "skips" and fault.startswith("store is down") and "bad" not in fault
-            assert protected.done == 1 + ran_unprotected
+            assert protected.done == 1

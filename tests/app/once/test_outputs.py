@@ -7,7 +7,7 @@ import io
 import json
 import tempfile
 from collections import defaultdict, deque
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Generator, Iterable, Sequence
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from enum import StrEnum
@@ -158,7 +158,9 @@ class Function:
         if value.annotation and name == "$return":
             work.__annotations__["return"] = value.annotation
         if outputs:
-            work = app.once("work", identity=lambda message: message.get_json().get("id"), outputs=outputs)(work)
+            work = app.once(
+                "work", identity=lambda message: message.get_json().get("id"), outputs=outputs, in_doubt="repeat"
+            )(work)
 
         if binding == "http":
             self.function = app.route("work", trigger_arg_name="message", binding_arg_name=name)(work)
@@ -190,7 +192,9 @@ async def test_the_host_gets_the_same_as_without_once_or_nothing(binding, value,
     plain = await Function(binding, name, value).deliver()
     assert plain not in (REFUSED, NOTHING)
     empty = EMPTY[binding] if name == "$return" else NOTHING
-    again = plain if outputs == "repeat" and value.is_recorded else empty
+    is_read_into_list = name == "$return" and isinstance(value.make(), Generator | map)
+    is_recorded = value.is_recorded or is_read_into_list
+    again = plain if outputs == "repeat" and is_recorded else empty
     function = Function(binding, name, value, outputs)
 
     assert await function.deliver() == plain
@@ -198,7 +202,7 @@ async def test_the_host_gets_the_same_as_without_once_or_nothing(binding, value,
     assert function.parked() == []
 
     assert await function.deliver(count=2) == again
-    is_unaccounted = outputs == "repeat" and not value.is_recorded
+    is_unaccounted = outputs == "repeat" and not is_recorded
     assert function.parked() == [Reason.UNACCOUNTED] * is_unaccounted
 
     assert await function.deliver(id=None) == empty
@@ -260,7 +264,7 @@ async def test_a_route_can_return_a_message_and_set_its_response(outputs, again)
 
     @app.route("work", binding_arg_name="response")
     @app.queue_output("$return", "done", "Storage")
-    @app.once("work", identity=lambda req: req.params.get("id"), outputs=outputs)
+    @app.once("work", identity=lambda req: req.params.get("id"), outputs=outputs, in_doubt="repeat")
     def work(req, response):
         response.set(func.HttpResponse(status_code=202))
         return "sent"
@@ -306,7 +310,7 @@ async def test_a_stream_inside_the_result_of_a_helper_is_left_unread(wrap, unwra
         return wrap(lines())
 
     export.__annotations__ = {"return": annotation} if annotation else {}
-    protected = app.once("export", identity=str)(export)
+    protected = app.once("export", identity=str, in_doubt="repeat")(export)
     harness = Harness(app)
 
     assert list(unwrap(await harness.call(protected, "a"))) == list(lines())

@@ -76,7 +76,7 @@ TRIGGERS = {
     ),
     "Service Bus": Trigger(lambda app: app.service_bus_queue_trigger("message", "Bus", "queue"), _service_bus),
     "Event Hubs": Trigger(
-        lambda app: app.event_hub_message_trigger("message", "Hubs", "hub", cardinality="many"),
+        lambda app: app.event_hub_message_trigger("message", "Hubs", "hub", cardinality="many", data_type="binary"),
         lambda id: func.EventHubEvent(body=_body(id)),
         is_batch=True,
     ),

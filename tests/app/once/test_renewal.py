@@ -1,0 +1,65 @@
+"""With the default retention, copies keep a finished key."""
+
+from datetime import timedelta
+
+import azure.functions as func
+import pytest
+
+from shared.app import IdempotentApp
+from shared.idempotency import TransientFailure
+from shared.testing import Harness
+
+from .triggers import Storage
+
+
+def polled(**options):
+    """Return a harness, and a helper that returns the number of its run."""
+    app = IdempotentApp(strict=True)
+    runs = []
+
+    @app.once("import", identity=lambda _: "prices.csv", in_doubt="repeat", **options)
+    def import_file(file):
+        runs.append(file)
+        return len(runs)
+
+    return Harness(app), import_file
+
+
+@pytest.mark.parametrize(
+    ("options", "argument", "days_apart", "runs"),
+    [
+        ({}, "prices.csv", 3, 1),
+        ({}, "prices.csv", 20, 1),
+        ({}, "prices.csv", 30, 4),
+        ({"retention": timedelta(days=28)}, "prices.csv", 3, 4),
+        ({}, func.HttpRequest("POST", "/", body=b""), 3, 4),
+    ],
+    ids=["frequent", "rare", "further apart than the retention", "a chosen retention", "a request"],
+)
+async def test_copies_for_four_months(options, argument, days_apart, runs):
+    harness, import_file = polled(**options)
+    for _ in range(120 // days_apart):
+        result = await harness.call(import_file, argument)
+        await harness.advance(timedelta(days=days_apart))
+    assert result == runs
+
+
+async def test_daily_copies_write_once_a_week_and_a_failed_write_fails_no_copy():
+    harness, import_file = polled()
+    Storage(harness)
+    [store] = harness._sandbox.once.runtime.stores.values()
+    commit = store.commit
+    renewed_on = []
+
+    async def failing_on_day_7(partition, operations):
+        if "renewedAt" in operations[0].body:
+            renewed_on.append(day)
+            if day == 7:
+                raise TransientFailure("The storage account is down.")
+        return await commit(partition, operations)
+
+    store.commit = failing_on_day_7
+    for day in range(23):  # noqa: B007 - the store reads it
+        assert await harness.call(import_file, "prices.csv") == 1
+        await harness.advance(timedelta(days=1))
+    assert renewed_on == [7, 8, 15, 22]
