@@ -16,6 +16,7 @@ from local import platforms
 MEASUREMENTS = {
     "like_for_like": "--rounds 7",
     "peers": "--messages 60 --rounds 11",
+    "once": "--messages 30 --rounds 7",
     "messages": "--messages 60 --rounds 15",
     "deployed": "--messages 100 --batches 10 --rounds 3",
     "traffic": "--messages 300 --rounds 2",

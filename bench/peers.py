@@ -60,7 +60,11 @@ def protected_by_once(container: ContainerProxy) -> Callable[[ServiceBusMessage,
     keys = app.container("orders", partition_key="/orderId")
 
     @app.once(
-        "orders", identity=lambda message: message.message_id, fingerprint=ServiceBusMessage.get_body, container=keys
+        "orders",
+        identity=lambda message: message.message_id,
+        fingerprint=ServiceBusMessage.get_body,
+        container=keys,
+        in_doubt="repeat",
     )
     async def place_order(message: ServiceBusMessage, delivery: Delivery) -> None:  # noqa: ARG001 - `once` reads it
         await container.create_item(document_of(delivery))

@@ -107,7 +107,7 @@ def _id(key: str) -> str:
     return key.replace("#", ":")
 
 
-class _LambdaContext:
+class LambdaContext:
     """A fake Lambda context. Powertools reads only the remaining time from it."""
 
     def get_remaining_time_in_millis(self) -> int:
@@ -133,7 +133,7 @@ class Powertools:
             expires_after_seconds=DAY.seconds,
             use_local_cache=True,
             local_cache_max_items=CACHE_SIZE,
-            lambda_context=_LambdaContext(),
+            lambda_context=LambdaContext(),
         )
         self.place = idempotent_function(
             self._place,

@@ -25,7 +25,7 @@ def mail(message): ...
 @pytest.fixture
 def app():
     app = IdempotentApp()
-    app.queue_trigger("message", "%Mails%", "Storage")(app.once("mail", identity=str)(mail))
+    app.queue_trigger("message", "%Mails%", "Storage")(app.once("mail", identity=str, in_doubt="repeat")(mail))
     return app
 
 
@@ -63,7 +63,7 @@ def test_a_function_that_cannot_be_replaced_is_not_left_unprotected(monkeypatch)
     builder = app.queue_trigger("message", "mails", "Storage")(mail)
     monkeypatch.setattr(Function, "get_user_function", lambda self: mail)
     with pytest.raises(DeclarationError, match="Function has no _func "):
-        app.once("mail", identity=str)(builder)
+        app.once("mail", identity=str, in_doubt="repeat")(builder)
 
 
 @pytest.mark.parametrize("other", [None, Declarations()], ids=["no app", "declarations"])

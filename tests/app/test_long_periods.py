@@ -3,7 +3,6 @@
 from collections import Counter
 from datetime import UTC, datetime, timedelta
 
-import azure.functions as func
 import pytest
 
 from shared.app import IdempotentApp
@@ -76,19 +75,12 @@ async def test_a_timers_entity_may_still_expire_after_a_month():
     assert [document["id"] for document in await harness.documents("reports")] == ["january"]
 
 
-def sender(kind, options):
+def sender(options):
     """Return an app, and a function that sends it a copy of the same message."""
     app = IdempotentApp(database="billing", strict=True)
 
     async def keep(message: dict, work: UnitOfWork) -> None:
         work.upsert({"id": message["id"]})
-
-    if kind == "once":
-
-        @app.once("invoices", identity=lambda _timer: "2027-01", **options)
-        async def invoice(timer: func.TimerRequest) -> None: ...
-
-        return app, lambda harness: harness.call(invoice, func.timer.TimerRequest())
 
     app.on_queue("invoices", container=app.container("open", partition_key="/tenant"), partition="tenant", **options)(
         keep
@@ -97,17 +89,15 @@ def sender(kind, options):
 
 
 @pytest.mark.parametrize(
-    ("kind", "options", "first_warning"),
+    ("options", "first_warning"),
     [
-        ("queue", {}, 21),
-        ("once", {}, 21),
-        ("queue", {"retention": 28 * DAY}, None),
-        ("once", {"retention": 28 * DAY}, None),
-        ("queue", {"entity_id": "id"}, None),
+        ({}, 21),
+        ({"retention": 28 * DAY}, None),
+        ({"entity_id": "id"}, None),
     ],
 )
-async def test_daily_copies_get_one_warning_a_week_before_a_default_retention_ends(kind, options, first_warning):
-    app, send = sender(kind, options)
+async def test_daily_copies_get_one_warning_a_week_before_a_default_retention_ends(options, first_warning):
+    app, send = sender(options)
     harness = Harness(app, now=START)
 
     warned_on = {}

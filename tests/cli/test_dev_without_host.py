@@ -15,14 +15,14 @@ import azure.functions as func
 from shared.app import IdempotentApp
 from shared.idempotency.diagnostics.mistakes import warn_once
 
-app = IdempotentApp()
+app = IdempotentApp(strict=False)
 app.setting("MaxCents")
 logging.warning("The app's own warning")
 warn_once("A warning of the library during the import")
 
 @app.queue_trigger("message", "invoices", "AzureWebJobsStorage")
 @app.blob_output("copy", "copies/latest", "AzureWebJobsStorage")
-@app.once("copy", identity=lambda message: message.get_body().decode())
+@app.once("copy", identity=lambda message: message.get_body().decode(), in_doubt="repeat")
 def copy_invoice(message: func.QueueMessage, copy: func.Out[str]) -> None: ...
 
 @app.timer_trigger("timer", "0 0 22-2 * * *")

@@ -19,8 +19,8 @@ from shared.operations.project.scaffold import PACKAGE
 WHEEL = "idempotent_consumers-1.0-py3-none-any.whl"
 PYDANTIC = f"pydantic=={metadata.version('pydantic')}"
 PLAIN = """
-@app.queue_trigger("message", "%InvoiceQueue%", "AzureWebJobsStorage")
-@app.once("invoice", identity=lambda message: message.id)
+@app.queue_trigger("message", "%InvoiceQueue%", "AzureWebJobsStorage", data_type="binary")
+@app.once("invoice", identity=lambda message: message.id, in_doubt="repeat")
 def invoice(message) -> None: ...
 
 @app.timer_trigger("timer", "%Jobs:Nightly%")
@@ -32,8 +32,9 @@ from shared.app import IdempotentBlueprint
 
 app, blueprint = func.FunctionApp(), IdempotentBlueprint()
 
+@blueprint.retry(strategy="fixed_delay", max_retry_count="-1", delay_interval="00:00:10")
 @blueprint.event_hub_message_trigger("event", "doors", "Hub")
-@blueprint.once("door", identity=lambda event: event.sequence_number)
+@blueprint.once("door", identity=lambda event: event.sequence_number, in_doubt="repeat")
 def door(event) -> None: ...
 
 app.register_functions(blueprint)
@@ -336,7 +337,7 @@ def test_required_settings_are_checked_against_those_of_the_function_app(cli):
 
 def test_the_connections_that_the_app_would_refuse_are_errors(cli):
     cli("init")
-    append("function_app.py", "app.once('work', identity=str)(lambda message: None)\n")
+    append("function_app.py", "app.once('work', identity=str, in_doubt='repeat')(lambda message: None)\n")
     cli("topology")
     assert refused(cli, CONNECTIONS) == []
     assert refused(cli, {}) == []

@@ -70,25 +70,25 @@ class OnceApp:
                 raise asyncio.CancelledError
             return result
 
-        @app.once("invoice", fingerprint=itemgetter("cents"), **by_id)
+        @app.once("invoice", fingerprint=itemgetter("cents"), in_doubt="repeat", **by_id)
         async def invoice(message, copy: func.Out[bytes]) -> Receipt:
             copy.set(b"\xff" + result.encode())
             return Receipt(text=result)
 
-        @app.once("respond", identity=lambda request: request.params["id"], retention=RETENTION)
+        @app.once("respond", identity=lambda request: request.params["id"], retention=RETENTION, in_doubt="repeat")
         async def respond(request: func.HttpRequest) -> func.HttpResponse:
             return func.HttpResponse(result, status_code=201, headers={"Location": "orders/1"})
 
-        @app.once("report", **by_id)
+        @app.once("report", in_doubt="repeat", **by_id)
         async def report(message, pdf: func.Out[bytes]) -> str:
             pdf.set(bytes(300_000))  # too large to record
             return result
 
-        @app.once("opaque", **by_id)
+        @app.once("opaque", in_doubt="repeat", **by_id)
         async def opaque(message):
             return object()
 
-        @app.once("forward", **by_id)
+        @app.once("forward", in_doubt="repeat", **by_id)
         async def forward(message, output: func.Out[object]):
             output.set(output_values(result)[message["id"]])
             return output.get()
@@ -117,7 +117,7 @@ class OnceApp:
         self.report, self.opaque = report, opaque
         self.forward = forward
         self.upload = upload
-        self.mail = app.once("mail", **by_id)(work)
+        self.mail = app.once("mail", in_doubt="repeat", **by_id)(work)
         self.pay = app.once("pay", in_doubt="stop", **by_id)(work)
 
     async def results(self):

@@ -10,6 +10,7 @@ import azure.functions as func
 from azure.functions.servicebus import ServiceBusMessage
 
 from shared.app import IdempotentApp
+from shared.app.wiring.discovery import connect_once
 
 RETENTION = timedelta(days=28)
 ADDRESSES = {"to": "finance", "reply_to": "replies", "reply_to_session_id": "clerk-1"}
@@ -26,7 +27,8 @@ def create_app(*, crashes=False):
             raise asyncio.CancelledError
         return message.message_id
 
-    app.service_bus_queue_trigger("message", "ServiceBusConnection", "refunds")(refund)
+    app.service_bus_queue_trigger("message", "ServiceBusConnection", "refunds", data_type="binary")(refund)
+    connect_once(app)  # Without its trigger, the function would count as a helper.
     return app, refund
 
 

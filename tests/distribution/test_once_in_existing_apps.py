@@ -23,7 +23,7 @@ def protected(function, decorator):
 
 
 def mail(folder, environment):
-    once = '@app.once("send-invoice", identity=lambda message: message.get_json()["invoiceId"])'
+    once = '@app.once("send-invoice", identity=lambda message: message.get_json()["invoiceId"], in_doubt="repeat")'
     with running("mail", folder, environment, protected("send_invoice", once)) as app:
         app.send("invoices --times 3", {"invoiceId": "a"})
         app.dev.until(r"(?s)(send_invoice: succeeded.*){3}")
@@ -44,7 +44,7 @@ def mail(folder, environment):
 
 
 def ledger(folder, environment):
-    once = '@blueprint.once("book", identity=lambda message: message.message_id)'
+    once = '@blueprint.once("book", identity=lambda message: message.message_id, in_doubt="repeat")'
     with running("ledger", folder, environment, protected("book", once)) as app:
         app.send("deposits --id a --times 2", {"cents": 5})
         app.dev.until(r"(?s)(archived: booked a.*){2}")  # A copy sets the output binding again.
@@ -56,7 +56,8 @@ def ledger(folder, environment):
 
 
 def readings(folder, environment):
-    once = '@app.once("save-reading", identity=lambda event: __import__("json").loads(event.get_body())["id"])'
+    identity = 'lambda event: __import__("json").loads(event.get_body())["id"]'
+    once = f'@app.once("save-reading", identity={identity}, in_doubt="repeat")'
     with running("readings", folder, environment, protected("save", once)) as app:
         app.send("readings --partition-key d --times 3", {"id": "a"})
         app.dev.until(r'(?s)(duplicate "a".*){2}store_readings: succeeded')

@@ -12,7 +12,7 @@ from azure.functions.meta import Datum
 from azure.storage.blob import ContainerClient
 
 from shared.app import IdempotentApp
-from shared.app.once.bindings import bindings_of
+from shared.app.once.triggers import bindings_of
 from shared.parking.storage_account import API_VERSION
 from shared.testing import Harness
 from tests.app.once.triggers import TRIGGERS, blob
@@ -44,10 +44,10 @@ def imported():
     return names
 
 
-async def runs_for(source, messages, **replaced):
-    names = imported() | replaced
+async def runs_for(source, messages):
+    names = imported()
     app, runs = IdempotentApp(), []
-    work = app.once("work", identity=eval(source, names))(lambda message: runs.append(message))  # noqa: S307
+    work = app.once("work", identity=eval(source, names), in_doubt="repeat")(lambda message: runs.append(message))  # noqa: S307
     harness = Harness(app)
     for message in messages:
         await harness.call(work, message)
@@ -55,17 +55,10 @@ async def runs_for(source, messages, **replaced):
     return runs
 
 
-@pytest.mark.parametrize("trigger", sorted((IDENTITIES.keys() | MESSAGES.keys()) - {CLIENT}))
+@pytest.mark.parametrize("trigger", sorted((IDENTITIES.keys() | MESSAGES.keys()) - {CLIENT, "Timer"}))
 async def test_each_identity_skips_a_copy_and_runs_the_next_message(trigger):
     first, copy, following = map(MESSAGES[trigger], "aab")
-    days_and_hours = iter([(1, 7), (1, 9), (2, 7)])
-
-    class Clock(imported()["datetime"]):
-        @classmethod
-        def now(cls, zone):
-            return cls(2026, 1, *next(days_and_hours), tzinfo=zone)
-
-    runs = await runs_for(IDENTITIES[trigger], [first, copy, following], datetime=Clock)
+    runs = await runs_for(IDENTITIES[trigger], [first, copy, following])
     assert list(map(id, runs)) == [id(first), id(following)]
 
 

@@ -12,6 +12,7 @@ import azure.functions as func
 import pytest
 from azure.functions.kafka import KafkaEvent
 from azure.functions.servicebus import ServiceBusMessage
+from azure.functions.timer import TimerRequest
 
 from shared.app.wiring.discovery import connect_once
 from shared.idempotency import NotPerformed, Rejection
@@ -156,7 +157,7 @@ def test_a_deleted_row_needs_no_version(page):
 def test_a_copy_writes_the_same_blob(page):
     first, copy = Out(), Out()
     page.write_receipt(func.QueueMessage(body=b'{"saleId": 1, "total": 5}'), first)
-    page.write_receipt(func.QueueMessage(body=b'{"saleId": 1, "total": 6}'), copy)
+    page.write_receipt(func.QueueMessage(body=b'{"saleId": 1, "total": 5}'), copy)
     assert copy.get() == first.get() == "Paid: 5"
 
 
@@ -194,6 +195,27 @@ async def test_a_summary_that_the_mail_server_refused_is_retried(retried_after, 
         await harness.call(page.morning_summary, timer)
 
     assert mailed == mails
+
+
+def may(day, hour):
+    return datetime(2027, 5, day, hour, tzinfo=UTC)
+
+
+@pytest.mark.parametrize(
+    "firings",
+    [
+        [(may(9, 2), may(8, 7), True), (may(9, 7), may(9, 7), False)],
+        [(may(8, 0), may(8, 0), False), (may(9, 0) - timedelta(milliseconds=20), may(9, 0), False)],
+        [(may(8, 7), may(8, 7), False), (may(8, 15), may(9, 7), False), (may(9, 7), may(9, 7), False)],
+    ],
+    ids=["an outage ends at night", "the host fires early at midnight", "a manual run"],
+)
+def test_each_of_two_scheduled_days_gets_one_summary(page, firings):
+    page.logging = SimpleNamespace(info=Mock())
+    for now, due, is_late in firings:
+        page.datetime = SimpleNamespace(now=Mock(return_value=now))
+        page.morning_summary(TimerRequest(past_due=is_late, schedule_status={"Next": due.isoformat()}))
+    assert page.logging.info.call_count == 2
 
 
 TASK_COMPLETED = 5

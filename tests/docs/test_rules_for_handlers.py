@@ -368,7 +368,7 @@ async def deliver_twice(shop, function):
 
 @pytest.mark.parametrize(("catches", "calls"), [(True, []), (False, ["o1"])])
 async def test_once_skips_the_copy_of_a_function_that_caught_its_failure(shop, catches, calls):
-    @shop.app.once("order", identity=str)
+    @shop.app.once("order", identity=str, in_doubt="repeat")
     async def order(id):
         with suppress(ConnectionError) if catches else nullcontext():
             shop.fail_once(ConnectionError)
@@ -386,7 +386,7 @@ async def test_once_repeats_a_failed_functions_steps_except_those_in_helpers(sho
     if has_helper:
         charge = shop.app.once("charge", identity=str, in_doubt="stop_on_error")(charge)
 
-    @shop.app.once("order", identity=str)
+    @shop.app.once("order", identity=str, in_doubt="repeat")
     async def order(id):
         receipt = await charge(id)
         shop.fail_once(ConnectionError)
@@ -397,8 +397,7 @@ async def test_once_repeats_a_failed_functions_steps_except_those_in_helpers(sho
     assert len(shop.calls) == calls
 
 
-@pytest.mark.parametrize(("checks", "mails"), [(False, ["Paid None"]), (True, [])])
-async def test_a_helper_that_has_failed_returns_none(shop, checks, mails):
+async def test_the_caller_of_a_helper_that_has_failed_does_not_continue(shop):
     sent = []
 
     @shop.app.once("charge", identity=str, in_doubt="stop_on_error")
@@ -406,15 +405,13 @@ async def test_a_helper_that_has_failed_returns_none(shop, checks, mails):
         await shop.charge(id)
         raise ConnectionError("The response was lost.")
 
-    @shop.app.once("order", identity=str)
+    @shop.app.once("order", identity=str, in_doubt="repeat")
     async def order(id):
         receipt = await charge(id)
-        if checks and receipt is None:
-            raise RuntimeError("The charge waits for an operator.")
         sent.append(f"Paid {receipt}")
 
     await deliver_twice(shop, order)
-    assert sent == mails
+    assert sent == []
     assert shop.calls == ["o1"]
 
 

@@ -54,7 +54,7 @@ def consume(name, decorator, *source, **options):
 
 
 def run_once(name, trigger, **options):
-    @app.once(name, identity=lambda message: str(message.sequence_number))
+    @app.once(name, identity=lambda message: str(message.sequence_number), in_doubt="repeat")
     def handle(message):
         logging.info("%s got %s", name, message.get_body().decode())
 

@@ -66,7 +66,7 @@ blueprint = IdempotentBlueprint()
 
 
 @blueprint.queue_trigger("message", "mail", "AzureWebJobsStorage")
-@blueprint.once("mail", identity=lambda message: message.get_json()["id"])
+@blueprint.once("mail", identity=lambda message: message.get_json()["id"], in_doubt="repeat")
 def mail(message: func.QueueMessage) -> None:
     logging.info("an info line")
     logging.warning("a warning line")

@@ -72,7 +72,7 @@ def plain(timer: func.TimerRequest) -> None:
 
 @app.timer_trigger("timer", "0 0 0 1 1 *")
 @app.retry(strategy="fixed_delay", max_retry_count="3", delay_interval="00:00:01")
-@app.once("mail", identity=lambda timer: timer.schedule_status["Next"])
+@app.once("mail", identity=lambda timer: timer.schedule_status["Next"], in_doubt="repeat")
 def send_mail(timer: func.TimerRequest) -> None:
     pass
 """

@@ -74,17 +74,17 @@ def price(message: dict) -> State:
 
 
 @app.queue_trigger("message", "labels", "AzureWebJobsStorage")
-@app.once("label", identity=lambda message: json.loads(message.get_body())["room"])
+@app.once("label", identity=lambda message: json.loads(message.get_body())["room"], in_doubt="repeat")
 def print_label(message: func.QueueMessage):
     if message.get_json().get("fault"):
         raise Crash
 
 
-@app.queue_trigger("message", "scans", "AzureWebJobsStorage")
-@app.once("scan", identity=lambda message: message.id)
+@app.queue_trigger("message", "scans", "AzureWebJobsStorage", data_type="binary")
+@app.once("scan", identity=lambda message: message.id, in_doubt="repeat")
 def scan(message: func.QueueMessage): ...
 
 
 @app.service_bus_queue_trigger("message", "ServiceBusConnection", "tickets")
-@app.once("tickets", identity=lambda message: message.sequence_number)
+@app.once("tickets", identity=lambda message: message.sequence_number, in_doubt="repeat")
 def print_ticket(message: func.ServiceBusMessage): ...

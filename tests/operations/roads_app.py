@@ -119,7 +119,7 @@ def service_bus(queue, **options):
 
 STOPS = {"in_doubt": "stop_on_error"}
 ONCE = {
-    "once-dead": declare_once("once-dead", service_bus("once-dead")),
+    "once-dead": declare_once("once-dead", service_bus("once-dead"), in_doubt="repeat"),
     "once-queue": declare_once("once-queue", service_bus("once-queue"), **STOPS),
     "once-session": declare_once("once-session", service_bus("once-session", is_sessions_enabled=True), **STOPS),
     "once-storage": declare_once(

@@ -9,10 +9,10 @@ import azure.functions as func
 from shared import Occurrence
 from shared.app import Every, IdempotentBlueprint
 
-app, blueprint = func.FunctionApp(), IdempotentBlueprint(database="bank", strict=True)
+app, blueprint = func.FunctionApp(), IdempotentBlueprint(database="bank", strict=False)
 accounts = blueprint.container("accounts", partition_key="/account")
 
-@blueprint.once("save", identity=str)
+@blueprint.once("save", identity=str, in_doubt="repeat")
 def save(item): ...
 
 @blueprint.event_hub_message_trigger("events", "Hubs", "doors", cardinality="many")
@@ -26,7 +26,7 @@ def outside(message: func.QueueMessage) -> None:
 
 @blueprint.queue_trigger("message", "copies", "AzureWebJobsStorage")
 @blueprint.blob_output("$return", "copies/latest", "AzureWebJobsStorage")
-@blueprint.once("copy", identity=lambda message: message.id, outputs="repeat")
+@blueprint.once("copy", identity=lambda message: message.id, outputs="repeat", in_doubt="repeat")
 def copy(message: func.QueueMessage) -> str: ...
 
 def admins_only(handler):
@@ -44,10 +44,9 @@ async def interest(occurrence: Occurrence, work): ...
 app.register_functions(blueprint)
 """
 WARNINGS = [
-    "read: Its batch trigger has no data_type",
-    "read: It has no retry policy",
+    "save: The batch trigger of read has no data_type",
+    "save: The trigger of read skips its events",
     "save: The trigger of outside is not on the same blueprint",
-    "copy: A blob that is bound to $return",
     "copy: identity= reads message.id",
     "refund: A decorator above @app.on_http never runs",
     "interest: every= does not describe the times of the schedule",

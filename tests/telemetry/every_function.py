@@ -73,7 +73,7 @@ def declare(*, in_table=False, to_hub=False):
     app.openapi()
 
     @app.queue_trigger("message", "letters", "AzureWebJobsStorage")
-    @app.once("once", identity=id_if_valid, container=notes, wait=timedelta())
+    @app.once("once", identity=id_if_valid, container=notes, wait=timedelta(), in_doubt="repeat")
     async def once(message: func.QueueMessage):
         return region.value
 

@@ -169,7 +169,7 @@ def protected(kind, code=fail, **options):
     def declare(app):
         trigger = TRIGGERS[kind]
 
-        @app.once("work", **{"identity": lambda _: "id"} | options)
+        @app.once("work", **{"identity": lambda _: "id", "in_doubt": "repeat"} | options)
         def work(message):
             code()
 
@@ -177,8 +177,9 @@ def protected(kind, code=fail, **options):
             work(message[0])
 
         function = trigger.declare(app)(batch if trigger.is_batch else work)
-        if kind == "Timer":
-            app.retry(strategy="fixed_delay", max_retry_count="5", delay_interval="00:01:00")(function)
+        retries = {"Timer": "5", "Event Hubs": "-1", "Kafka": "-1", "Change feed": "-1"}.get(kind)
+        if retries:
+            app.retry(strategy="fixed_delay", max_retry_count=retries, delay_interval="00:01:00")(function)
         return lambda harness: harness.call(work, trigger.message("id"))
 
     return declare

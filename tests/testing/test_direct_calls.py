@@ -14,12 +14,12 @@ app = IdempotentApp(strict=True)
 
 
 @app.queue_trigger("message", "invoices", "AzureWebJobsStorage")
-@app.once("mail", identity=lambda message: message.get_json()["id"])
+@app.once("mail", identity=lambda message: message.get_json()["id"], in_doubt="repeat")
 def mail(message: func.QueueMessage) -> None:
     message.get_json()["sent"].append(1)
 
 
-@app.once("count", identity=lambda _: "same")
+@app.once("count", identity=lambda _: "same", in_doubt="repeat", fingerprint=None)
 async def count(runs: list) -> int:
     await asyncio.sleep(0)
     runs.append(1)

@@ -4,7 +4,7 @@ import azure.functions as func
 import pytest
 
 from shared.app import IdempotentApp, Topology
-from shared.idempotency import Effect, Refused, TransientFailure
+from shared.idempotency import Effect, NoStableKey, Refused, TransientFailure
 from shared.testing import Harness
 
 
@@ -71,12 +71,13 @@ async def test_a_call_in_doubt_is_logged_with_the_providers_error(error, caplog)
 def test_a_rejection_of_a_once_function_that_is_called_directly_is_logged(caplog):
     app = IdempotentApp()
 
-    @app.once("mail", identity=lambda message: message.get("id"))
+    @app.once("mail", identity=lambda message: message.get("id"), in_doubt="repeat")
     def mail(message: dict): ...
 
     with Harness(app):
         mail({"id": "a"})
-        mail({})
+        with pytest.raises(NoStableKey):
+            mail({})
 
     [line] = logged(caplog)
     assert line.startswith("mail rejected a message: NoStableKey: The identity= function returned no id.")

@@ -12,6 +12,7 @@ from .http_orders import HttpOrders
 from .orders import Orders
 from .outbox import Outbox
 from .payments import Payments
+from .payouts import Payouts
 from .prices import Prices
 from .sessions import Sessions
 from .stock import Stock
@@ -32,4 +33,5 @@ def plan_scenarios(parameters: Parameters) -> list[Scenario]:
         DailyClose(stock),
         Prices(parameters),
         Deposits(parameters),
+        Payouts(parameters),
     ]

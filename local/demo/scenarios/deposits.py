@@ -125,7 +125,6 @@ class Deposits(Scenario):
             Row("doubled", doubled, 0, key="doubled"),
         ]
         notes = [
-            f"{applied} healthy deposits were applied while {self.waiting_meanwhile} failing ones waited.",
             f"{len(BUSY)} deposits to one account cost {requests:.2f} store requests each ({REQUESTS_ALONE} if alone).",
         ]
         summary = Summary(self.sent, absorbed, self.dead_lettered, lost, doubled)

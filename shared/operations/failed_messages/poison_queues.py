@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from ...app import SettingsError
 from ...app.configuration.names import resolve
 from ...app.function_builders import builders_of, function_of
-from ...app.once.bindings import bindings_of
+from ...app.once.triggers import bindings_of
 from ...host_rules.app_settings import connection_name, connection_settings
 from ..environment.services import Services
 from ..environment.sources import Kind, Source, once_sources
@@ -18,6 +18,7 @@ from ..errors import InvalidRequest
 from ..steps import WHY, Step
 from . import once_queues
 from .model import Selection
+from .once_outputs import finding_keys, repeats_outputs
 
 _SUFFIX = "-poison"
 
@@ -35,6 +36,7 @@ class PoisonQueue:
     """The queue from which the host has moved the messages."""
     reader: str | None
     """The app's function that the poison queue triggers."""
+    repeats_outputs: bool = False
 
     @property
     def listing(self) -> tuple[str, ...]:
@@ -50,7 +52,8 @@ class PoisonQueue:
             return Step(f"{self.read_by_app} Check that this function is running.", ("doctor",))
         advice = f"Fix the cause, which is in the app's log. Then send the messages back to {self.source.entity}."
         arguments = ("dead-letters", "resubmit", "--consumer", self.name, *WHY)
-        return TerminalStep(advice, arguments, preparation=preparation or self.listing, takes_many=True)
+        otherwise = finding_keys(self.listing) if self.repeats_outputs else None
+        return TerminalStep(advice, arguments, otherwise, preparation=preparation or self.listing, takes_many=True)
 
 
 def by_name(services: Services) -> dict[str, PoisonQueue]:
@@ -67,7 +70,8 @@ def by_name(services: Services) -> dict[str, PoisonQueue]:
             continue
         entity = queue + _SUFFIX
         name = f"{source.function}/{entity}" if entity in taken or entity in found else entity
-        found[name] = PoisonQueue(name, entity, source, _reader(services, entity, source))
+        reader = _reader(services, entity, source)
+        found[name] = PoisonQueue(name, entity, source, reader, repeats_outputs(services, source.owner))
     return found
 
 

@@ -34,12 +34,12 @@ def consumer(app, decorator, *source, **options):
 
 def once(app, trigger, **binding):
     @getattr(app, trigger)(**binding)
-    @app.once("work", identity=lambda message: "id")
+    @app.once("work", identity=lambda message: "id", in_doubt="repeat")
     def work(message): ...
 
 
 def helper(app, trigger, *, is_visible=True, **binding):
-    @app.once("work", identity=lambda message: "id")
+    @app.once("work", identity=lambda message: "id", in_doubt="repeat")
     def work(message): ...
 
     steps = {"work": work}

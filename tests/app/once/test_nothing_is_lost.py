@@ -9,7 +9,7 @@ import pytest
 from shared.app import IdempotentApp
 from shared.testing import Harness
 
-from .triggers import TRIGGERS, Storage, swallowing
+from .triggers import TRIGGERS, Storage, looping, swallowing
 
 DONE, PARKED, LOST = "done", "parked", "lost"
 KEPT = "kept"
@@ -131,18 +131,6 @@ class Scenario:
         if self.harness.rejected():
             return PARKED
         return LOST if is_acknowledged or self.on_failure == "drops" else KEPT
-
-
-def looping(work, is_async):
-    def read(message):
-        for item in message:
-            work(item)
-
-    async def read_async(message):
-        for item in message:
-            await work(item)
-
-    return read_async if is_async else read
 
 
 @pytest.mark.parametrize("fault", FATES)

@@ -118,6 +118,18 @@ def swallowing(function, is_async):
     return functools.wraps(function)(logged_async if is_async else logged)
 
 
+def looping(work, is_async):
+    def read(message):
+        for item in message:
+            work(item)
+
+    async def read_async(message):
+        for item in message:
+            await work(item)
+
+    return read_async if is_async else read
+
+
 class Storage:
     """Makes every request for a harness's keys and parked messages fail while `is_down` is set."""
 

@@ -68,7 +68,7 @@ def once():
     app = IdempotentApp()
 
     @app.queue_trigger("message", "deposits", "AzureWebJobsStorage")
-    @app.once("deposit", identity=lambda message: message.get_json()["account_id"])
+    @app.once("deposit", identity=lambda message: message.get_json()["account_id"], in_doubt="repeat")
     async def deposit(message: func.QueueMessage) -> None:
         handle(message.get_json()["cents"])
 

@@ -310,9 +310,10 @@ async def test_a_falsy_value_is_not_a_missing_identity(number):
 
 async def test_once_says_that_its_identity_function_returned_nothing():
     app = IdempotentApp()
-    work = app.once("work", identity=lambda invoice: invoice.get("number"))(lambda invoice: None)
+    work = app.once("work", identity=lambda invoice: invoice.get("number"), in_doubt="repeat")(lambda invoice: None)
     harness = Harness(app)
-    await harness.call(work, {"Number": "1"})
+    with pytest.raises(NoStableKey):
+        await harness.call(work, {"Number": "1"})
     assert [rejected.description for rejected in harness.rejected()] == [NO_ID_RETURNED]
 
 

@@ -224,11 +224,13 @@ def once_route(function):
 
 
 def once_helper(function):
-    """Its hub trigger has no retry policy, so the host skips a batch that fails."""
+    """The batch is delivered once, so the alert must not depend on a retry."""
     helper = function.once()
 
     async def read(events):
         await helper(events[0])
 
-    function.register(read, function.app.event_hub_message_trigger("events", "hub", "Hubs", cardinality="many"))
+    retry = function.app.retry(strategy="fixed_delay", max_retry_count="-1", delay_interval="00:01:00")
+    trigger = function.app.event_hub_message_trigger("events", "hub", "Hubs", cardinality="many", data_type="binary")
+    function.register(read, retry, trigger)
     return lambda: _succeeds(function.invoke([_event()]))

@@ -38,18 +38,18 @@ def received(req):
     return req.get_json()["job"]
 
 @app.route("def")
-@app.once("def", identity=received)
+@app.once("def", identity=received, in_doubt="repeat")
 def blocking(req: func.HttpRequest) -> str:
     all_threads.wait()
     return "done"
 
 @app.route("async")
-@app.once("async", identity=received)
+@app.once("async", identity=received, in_doubt="repeat")
 async def awaiting(req: func.HttpRequest) -> str:
     await all_tasks.wait()
     return "done"
 
-@app.once("helper", identity=lambda order: order["job"])
+@app.once("helper", identity=lambda order: order["job"], in_doubt="repeat")
 def helper(order):
     all_threads.wait()
     return object()  # It cannot be recorded, so `once` also logs a warning on this thread.

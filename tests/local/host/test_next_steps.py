@@ -47,14 +47,14 @@ def run(queue, message):
 
 @app.queue_trigger("message", "steps", "AzureWebJobsStorage")
 @app.queue_output("$return", "steps", "AzureWebJobsStorage")
-@app.once("storage-steps", identity=identity)
+@app.once("storage-steps", identity=identity, in_doubt="repeat")
 def on_storage(message: func.QueueMessage) -> str:
     return run("Storage", message)
 
 
 @app.service_bus_queue_trigger("message", "Bus", "steps")
 @app.service_bus_queue_output("following", "Bus", "steps")
-@app.once("bus-steps", identity=identity)
+@app.once("bus-steps", identity=identity, in_doubt="repeat")
 def on_bus(message: func.ServiceBusMessage, following: func.Out[str]) -> None:
     following.set(run("Service Bus", message))
 """

@@ -29,12 +29,12 @@ app.on_subscription("news", "billing", function_name="billing", **OPTIONS)(book)
 
 
 @app.service_bus_queue_trigger("message", "ServiceBusConnection", "binary", data_type=func.DataType.BINARY)
-@app.once("binary", identity=lambda message: json.loads(message.get_body())["room"])
+@app.once("binary", identity=lambda message: json.loads(message.get_body())["room"], in_doubt="repeat")
 def as_binary(message: func.ServiceBusMessage): ...
 
 
 @app.service_bus_queue_trigger("message", "ServiceBusConnection", "text")
-@app.once("text", identity=lambda message: json.loads(message.get_body())["room"])
+@app.once("text", identity=lambda message: json.loads(message.get_body())["room"], in_doubt="repeat")
 def as_text(message: func.ServiceBusMessage): ...
 
 

@@ -6,6 +6,7 @@ import json
 import os
 import re
 import sys
+from contextlib import nullcontext, suppress
 from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 from types import SimpleNamespace
@@ -25,7 +26,7 @@ from local.cosmos.service import Cosmos
 from local.service_bus import ServiceBus
 from shared.app import IdempotentApp, Runtime
 from shared.app.once.messages import to_park
-from shared.idempotency import Claims, Reason
+from shared.idempotency import Claims, Reason, Rejection
 from shared.operations.environment.services import Services
 from shared.operations.environment.sources import Kind, Source, connected
 from shared.operations.environment.storage_queues import queue_client
@@ -85,24 +86,24 @@ def declare(runs):
 
     @app.queue_trigger("message", "%InvoiceQueue%", "Mail")
     @app.blob_output("$return", "receipts/a", "Mail")
-    @app.once("pay", identity=invoice_id, in_doubt="stop_on_error")
+    @app.once("pay", identity=invoice_id, in_doubt="stop_on_error", outputs="repeat")
     def pay(message: func.QueueMessage):
         work(message.get_json())
         return bytes(300_000)
 
     @app.blob_trigger("blob", "scans/{name}", "Mail")
-    @app.once("upload", identity=lambda blob: blob.name)
+    @app.once("upload", identity=lambda blob: blob.name, in_doubt="repeat")
     def upload(blob: func.InputStream): ...
 
     @app.service_bus_topic_trigger("message", "Bus", "news", "notify")
-    @app.once("notify", identity=invoice_id)
+    @app.once("notify", identity=invoice_id, in_doubt="repeat")
     def notify(message: func.ServiceBusMessage): ...
 
     def work_on_order(task, message):
         order = Order.model_validate_json(message.get_body())
         work({"task": task, "order": order.number, "fail": task == "charge"})
 
-    @app.service_bus_topic_trigger("message", "Bus", "news", "billing")
+    @app.service_bus_topic_trigger("message", "Bus", "news", "billing", data_type="binary")
     @app.once("charge", identity=lambda message: message.message_id, in_doubt="stop_on_error")
     def charge(message: func.ServiceBusMessage):
         work_on_order("charge", message)
@@ -111,15 +112,15 @@ def declare(runs):
     def charge_item(message):
         work_on_order("charge", message)
 
-    @app.service_bus_topic_trigger("message", "Bus", "news", "shipping")
-    @app.once("dispatch", identity=lambda message: message.message_id)
+    @app.service_bus_topic_trigger("message", "Bus", "news", "shipping", data_type="binary")
+    @app.once("dispatch", identity=lambda message: message.message_id, in_doubt="repeat")
     def dispatch(message: func.ServiceBusMessage):
         work_on_order("dispatch", message)
 
     def save_photo(req):
         return func.HttpResponse(uuid4().hex, status_code=201)
 
-    by_content = {"identity": lambda _: "k", "fingerprint": func.HttpRequest.get_body}
+    by_content = {"identity": lambda _: "k", "fingerprint": func.HttpRequest.get_body, "in_doubt": "repeat"}
     keys = app.container("keys", partition_key="/owner")
     photos = {
         "photo-in-table": app.once("photo-in-table", **by_content)(save_photo),
@@ -152,7 +153,8 @@ async def shop(azurite, tmp_path, monkeypatch):
             "item": body,
         }[name]
         try:
-            return await asyncio.to_thread(functions[name], message)
+            with suppress(Rejection) if name == "item" else nullcontext():  # A parked helper raises.
+                return await asyncio.to_thread(functions[name], message)
         except Crash:
             return "crashed"
 

@@ -57,7 +57,7 @@ class Mailer:
 
     def __init__(self):
         app, self.runs = IdempotentApp(), Counter()
-        trigger = app.service_bus_topic_trigger("message", "Bus", "news", "mail")
+        trigger = app.service_bus_topic_trigger("message", "Bus", "news", "mail", data_type="binary")
 
         def any_id(message):
             return message.message_id if isinstance(message, func.ServiceBusMessage) else message["id"]
@@ -66,25 +66,27 @@ class Mailer:
             return message.message_id.encode() + message.get_body()
 
         @trigger
-        @app.once("def", identity=lambda message: message.message_id, fingerprint=content)
+        @app.once("def", identity=lambda message: message.message_id, fingerprint=content, in_doubt="repeat")
         def mail(message):
             self.runs["def", message.message_id] += 1
 
         @trigger
-        @app.once("async", identity=lambda message: message.message_id)
+        @app.once("async", identity=lambda message: message.message_id, in_doubt="repeat")
         async def mail_async(message):
             self.runs["async", message.message_id] += 1
 
-        @app.once("batch", identity=any_id)
+        @app.once("batch", identity=any_id, in_doubt="repeat")
         def helper(message):
             self.runs["batch", message.message_id] += 1
 
-        @app.service_bus_topic_trigger("messages", "Bus", "news", "mail", cardinality="many")
+        @app.service_bus_topic_trigger("messages", "Bus", "news", "mail", cardinality="many", data_type="binary")
         def mail_batch(messages):
             for message in messages:
                 helper(message)
 
-        @app.once("sdk", identity=lambda message: (json.loads(str(message))["room"], message.message_id))
+        @app.once(
+            "sdk", identity=lambda message: (json.loads(str(message))["room"], message.message_id), in_doubt="repeat"
+        )
         def mail_sdk_type(message):
             self.runs["SDK type", message.message_id] += 1
 

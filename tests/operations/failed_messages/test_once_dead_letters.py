@@ -47,29 +47,29 @@ def by_body(message):
 
 
 def declare():
-    app = IdempotentApp()
+    app = IdempotentApp(strict=False)  # The commands must also serve a function whose id the host can replace.
 
     @app.service_bus_queue_trigger("message", "Bus", "%Visits%")
-    @app.once("reminder", identity=by_body)
+    @app.once("reminder", identity=by_body, in_doubt="repeat")
     def remind(message: func.ServiceBusMessage): ...
 
     @app.service_bus_queue_trigger("message", "Bus", "ids")
-    @app.once("by-id", identity=lambda message: message.message_id)
+    @app.once("by-id", identity=lambda message: message.message_id, in_doubt="repeat")
     def by_id(message: func.ServiceBusMessage): ...
 
     @app.service_bus_queue_trigger("message", "Bus", "strict")
-    @app.once("strictly", identity=lambda message: message.message_id)
+    @app.once("strictly", identity=lambda message: message.message_id, in_doubt="repeat")
     def strictly(message: func.ServiceBusMessage): ...
 
     @app.service_bus_queue_trigger("message", "Bus", "old")
-    @app.once("brief", identity=by_body, retention=timedelta(microseconds=1))
+    @app.once("brief", identity=by_body, retention=timedelta(microseconds=1), in_doubt="repeat")
     def brief(message: func.ServiceBusMessage): ...
 
     @app.service_bus_topic_trigger("message", "Bus", "news", "mail")
-    @app.once("mail", identity=by_body)
+    @app.once("mail", identity=by_body, in_doubt="repeat")
     def mail(message: func.ServiceBusMessage): ...
 
-    @app.once("helper", identity=str)
+    @app.once("helper", identity=str, in_doubt="repeat")
     def helper(id): ...
 
     @app.service_bus_queue_trigger("message", "Bus", "a")

@@ -23,6 +23,7 @@ IN_DOUBT = ("repeat", "stop", "stop_on_error")
 BY_ID = (*IN_DOUBT, "skips-outputs")
 """The queues that detect duplicates, and whose functions take the key from the message id."""
 BY_BODY = "by-body"
+REFUSED = "an output that the host refuses"
 
 app = IdempotentApp(
     database="shop",
@@ -49,7 +50,7 @@ def declare(name, trigger=None, identity=lambda message: message.message_id, **o
         if world.fault == "timeout":
             raise TimeoutError
         world.charges.append(json.loads(message.get_body())["cents"])
-        return "receipt"
+        return world.output
 
     charge.__name__ = name.replace("-", "_")
     trigger = trigger or app.service_bus_queue_trigger("message", "ServiceBusConnection", name, data_type="binary")
@@ -59,8 +60,12 @@ def declare(name, trigger=None, identity=lambda message: message.message_id, **o
 
 for in_doubt in IN_DOUBT:
     declare(in_doubt, in_doubt=in_doubt)
-declare("skips-outputs", outputs="skip")
-declare("billing", app.service_bus_topic_trigger("message", "ServiceBusConnection", "sales", "billing"))
+declare("skips-outputs", outputs="skip", in_doubt="repeat")
+declare(
+    "billing",
+    app.service_bus_topic_trigger("message", "ServiceBusConnection", "sales", "billing", data_type="binary"),
+    in_doubt="repeat",
+)
 declare(
     BY_BODY,
     identity=lambda message: json.loads(message.get_body())["sale"],
@@ -73,7 +78,7 @@ app.get_functions()
 @pytest.fixture(autouse=True)
 async def _new_world(azurite, monkeypatch):
     monkeypatch.setenv("AzureWebJobsStorage", azurite)
-    vars(world).update(fault="", charges=[], receipts=[])
+    vars(world).update(fault="", output="receipt", charges=[], receipts=[])
     yield
     if app._runner:
         await asyncio.to_thread(app._runner.close)
@@ -100,7 +105,7 @@ class Sales(routes.Queue):
     async def process(self, message):
         with suppress(Crash, TimeoutError):
             output = await asyncio.to_thread(FUNCTIONS[self.name], message)
-            if world.fault != "output":
+            if world.fault != "output" and output != REFUSED:
                 world.receipts += [output] if output else []
                 return None
         return "MaxDeliveryCountExceeded"
@@ -170,6 +175,57 @@ async def test_finished_work_whose_output_was_not_written_is_neither_repeated_no
 
     assert (world.charges, world.receipts) == ([500], [] if name == "skips-outputs" else ["receipt"])
     assert await sales.is_healthy()
+
+
+async def test_a_refused_output_is_replaced_after_the_code_has_been_corrected(hotel):
+    sales = Sales(hotel, "repeat")
+    world.output = REFUSED
+    await sales.fail("")
+    world.output = "receipt"
+
+    assert "effects resolve" in await sales.resubmit()
+    assert world.receipts == []
+
+    step = await sales.advised("dead-letters")
+    await sales.take(step["otherwise"])
+    await sales.take(step)
+    assert world.receipts == ["receipt"]
+    assert await sales.is_healthy()
+
+
+async def test_one_command_frees_the_keys_of_one_crash_and_no_others(hotel):
+    stopping, paying = Sales(hotel, "stop"), Sales(hotel, "stop_on_error")
+    failures = [
+        (stopping, "crash", 90),
+        (stopping, "crash", 10),
+        (paying, "crash", 10),
+        (paying, "timeout", 10),
+        (stopping, "crash", 9),
+    ]
+    for cents, (sales, fault, minutes_ago) in enumerate(failures):
+        world.fault = fault
+        with shifted_by(timedelta(minutes=-minutes_ago)):
+            await sales.send({"cents": cents}, f"m-{cents}")
+    world.fault = ""
+    for sales in (stopping, paying):  # The copies find the crashed calls' claims.
+        await sales.take({"arguments": ("dead-letters", "resubmit", "--consumer", sales.name, "--why", "REASON")})
+
+    async def stopped():
+        return {item["message_id"]: item for item in (await hotel.cli.json("effects", "list", code=1))["items"]}
+
+    release = (await stopped())["m-2"]["next_step"]["otherwise"]["otherwise"]
+    assert release["command"] in (await hotel.cli("status")).out
+    assert (await hotel.cli.json(*with_reason(release["arguments"]), "--dry-run"))["count"] == 3
+    assert len(await stopped()) == 5
+
+    await stopping.take(release)
+    assert set(await stopped()) == {"m-0", "m-3"}
+    assert (await hotel.cli(*with_reason(release["arguments"]))).code == 2
+
+    for sales in (stopping, paying):
+        await hotel.cli("parked", "resubmit", "--consumer", sales.name, *WHY)
+        await sales.drain()
+    assert sorted(world.charges) == [1, 2, 4]
 
 
 async def test_the_copy_of_a_stopped_key_waits_for_the_operator_and_then_runs_once(hotel):

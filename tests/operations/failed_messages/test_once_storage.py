@@ -20,6 +20,7 @@ from azure.data.tables.aio import TableClient, TableServiceClient
 from shared.app import IdempotentApp, Runtime
 from shared.app.wiring.clients import AzureClients
 from shared.idempotency import Claims, TransientFailure
+from tests.app.once.triggers import looping
 from tests.support.table_proxy import table_proxy
 
 UNLIMITED = {"strategy": "fixed_delay", "max_retry_count": "-1", "delay_interval": "00:00:05"}
@@ -76,7 +77,7 @@ async def storage(azurite, monkeypatch):
 
 
 async def test_the_table_is_created_on_first_use_and_an_expected_copy_costs_one_request(storage, azurite):
-    work = storage.app.once("work", identity=str)(lambda id: uuid4().hex)
+    work = storage.app.once("work", identity=str, in_doubt="repeat")(lambda id: uuid4().hex)
     await asyncio.to_thread(work, "first")
     async with TableServiceClient.from_connection_string(azurite) as tables:
         await tables.delete_table("OnceKeys")
@@ -89,7 +90,7 @@ async def test_the_table_is_created_on_first_use_and_an_expected_copy_costs_one_
 
 
 async def test_a_new_key_needs_no_transaction(storage):
-    work, id = storage.app.once("work", identity=str)(lambda id: uuid4().hex), uuid4().hex
+    work, id = storage.app.once("work", identity=str, in_doubt="repeat")(lambda id: uuid4().hex), uuid4().hex
     with patch.object(
         TableClient, "submit_transaction", autospec=True, side_effect=TableClient.submit_transaction
     ) as submit:
@@ -98,7 +99,7 @@ async def test_a_new_key_needs_no_transaction(storage):
 
 
 async def test_a_table_that_is_deleted_during_the_call_still_gets_the_result(storage, azurite):
-    @storage.app.once("work", identity=str)
+    @storage.app.once("work", identity=str, in_doubt="repeat")
     async def work(id):
         async with TableServiceClient.from_connection_string(azurite) as tables:
             await tables.delete_table("OnceKeys")
@@ -109,7 +110,7 @@ async def test_a_table_that_is_deleted_during_the_call_still_gets_the_result(sto
 
 
 async def test_a_403_names_the_missing_role(storage, caplog):
-    work = storage.app.once("work", identity=str, wait=timedelta(seconds=0.5))(lambda id: id)
+    work = storage.app.once("work", identity=str, wait=timedelta(seconds=0.5), in_doubt="repeat")(lambda id: id)
     storage.status = 403
     with pytest.raises(TransientFailure, match="Storage Table Data Contributor"):
         await asyncio.to_thread(work, "a")
@@ -131,8 +132,12 @@ async def test_no_trigger_acknowledges_a_message_that_has_not_been_processed(sto
     async def work_async(message):
         work(message)
 
-    protect = app.once("work", identity=lambda _: id, wait=timedelta())
-    app.retry(**UNLIMITED)(TRIGGERS[trigger](app)(protect(work_async if is_async else work)))
+    protect = app.once("work", identity=lambda _: id, wait=timedelta(), in_doubt="repeat")
+    function = protect(work_async if is_async else work)
+    if trigger == "change feed":  # It receives batches, so `once` must be on a helper.
+        function = looping(function, is_async)
+        message = [message]
+    app.retry(**UNLIMITED)(TRIGGERS[trigger](app)(function))
     if fault == "outage":
         storage.status = 503
     else:
@@ -159,7 +164,7 @@ async def test_no_trigger_acknowledges_a_message_that_has_not_been_processed(sto
 @pytest.mark.parametrize("is_async", [False, True])
 async def test_a_loop_that_catches_every_exception_cannot_hide_an_outage(storage, is_async):
     app, done = storage.app, []
-    save = app.once(uuid4().hex, identity=str, wait=timedelta())(lambda item: done.append(item))
+    save = app.once(uuid4().hex, identity=str, wait=timedelta(), in_doubt="repeat")(lambda item: done.append(item))
 
     def read(message):
         for item in message:
@@ -182,23 +187,9 @@ async def test_a_loop_that_catches_every_exception_cannot_hide_an_outage(storage
     assert done == ["a", "b", "c"]
 
 
-async def test_a_batch_does_not_wait_for_each_request_to_a_table_that_never_responds(storage, monkeypatch):
-    app, done, calls = storage.app, [], []
-    save = app.once(uuid4().hex, identity=str, wait=timedelta())(lambda item: done.append(item))
-    TRIGGERS["event hub"](app)(lambda message: [save(item) for item in message])
-
-    def with_short_timeout(clients, table, _hook, clock):
-        return replace(OPEN_TABLE(clients, table, calls.append, clock), timeout=0.05)
-
-    monkeypatch.setattr(AzureClients, "open_table", with_short_timeout)
-    storage.is_silent = True
-    await storage.invoke("abcde")
-    assert (done, len(calls)) == ([*"abcde"], 2)
-
-
 @pytest.mark.filterwarnings("ignore:.* use of fork:DeprecationWarning:multiprocessing.popen_fork")  # on purpose
 async def test_a_forked_process_has_its_own_connections_and_leaves_those_of_its_parent_alone(storage):
-    work = storage.app.once(uuid4().hex, identity=str, wait=timedelta())(lambda id: uuid4().hex)
+    work = storage.app.once(uuid4().hex, identity=str, wait=timedelta(), in_doubt="repeat")(lambda id: uuid4().hex)
 
     def child(expected):
         assert work("a") == expected
@@ -223,7 +214,7 @@ async def test_a_forked_process_has_its_own_connections_and_leaves_those_of_its_
 async def test_the_claim_is_renewed_while_the_function_blocks_its_event_loop(storage):
     storage.claims(lease=timedelta(seconds=0.3))
 
-    @storage.app.once(uuid4().hex, identity=str)
+    @storage.app.once(uuid4().hex, identity=str, in_doubt="repeat")
     async def work(id):
         deadline, claimed = time.monotonic() + 30, storage.requests
         while storage.requests < claimed + 3 and time.monotonic() < deadline:

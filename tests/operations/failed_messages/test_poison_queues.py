@@ -48,19 +48,19 @@ def by_body(message):
     return message.get_json()["id"]
 
 @app.queue_trigger("message", "%Labels%", "Queues")
-@app.once("label", identity=by_body, fingerprint=lambda message: message.get_json()["to"])
+@app.once("label", identity=by_body, fingerprint=lambda message: message.get_json()["to"], in_doubt="repeat")
 def print_label(message: func.QueueMessage):
     printed.append(by_body(message))
 
-@app.queue_trigger("message", "ids", "Queues")
-@app.once("by-id", identity=lambda message: message.id)
+@app.queue_trigger("message", "ids", "Queues", data_type="binary")
+@app.once("by-id", identity=lambda message: message.id, in_doubt="repeat")
 def by_id(message: func.QueueMessage): ...
 
 @app.queue_trigger("message", "old", "Queues")
-@app.once("brief", identity=by_body, retention=timedelta(microseconds=1))
+@app.once("brief", identity=by_body, retention=timedelta(microseconds=1), in_doubt="repeat")
 def brief(message: func.QueueMessage): ...
 
-@app.once("helper", identity=str)
+@app.once("helper", identity=str, in_doubt="repeat")
 def helper(id): ...
 
 @app.queue_trigger("message", "helped", "Queues")
@@ -68,18 +68,18 @@ def helped(message: func.QueueMessage):
     helper(message.id)
 
 @app.queue_trigger("message", "scans", "Queues", data_type="binary")
-@app.once("scan", identity=lambda message: message.get_body()[:2])
+@app.once("scan", identity=lambda message: message.get_body()[:2], in_doubt="repeat")
 def scan(message: func.QueueMessage): ...
 
 def looked_up(message):
     raise ConnectionError
 
 @app.queue_trigger("message", "remote", "Queues")
-@app.once("look-up", identity=looked_up)
+@app.once("look-up", identity=looked_up, in_doubt="repeat")
 def look_up(message: func.QueueMessage): ...
 
 @app.queue_trigger("message", "watched", "Queues")
-@app.once("watch", identity=by_body)
+@app.once("watch", identity=by_body, in_doubt="repeat")
 def watch(message: func.QueueMessage): ...
 
 @app.queue_trigger("message", "Watched-Poison", "Queues")

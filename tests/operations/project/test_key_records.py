@@ -190,7 +190,7 @@ def test_a_timer(app, place):
 
 def test_a_once_function(app, place):
     @app.service_bus_queue_trigger("message", queue_name="mails", connection="ServiceBusConnection")
-    @app.once(name="mail", container=place["container"], identity=clean, fingerprint=clean)
+    @app.once(name="mail", container=place["container"], identity=clean, fingerprint=clean, in_doubt="repeat")
     def mail(message: func.ServiceBusMessage): ...
 
     expected = {"container": "accounts", "identity": "function <clean>", "fingerprint": "function <clean>"}

@@ -1,0 +1,56 @@
+"""Advises on a failed message whose key is finished, and whose recorded output the host may be refusing.
+
+`once` records an output before the host has accepted it. Every copy repeats that value without running the function,
+so corrected code helps only after the key has been freed.
+"""
+
+from contextlib import suppress
+
+from ...app import Service
+from ..environment.services import Services
+from ..errors import InvalidRequest, ServiceUnavailable
+from ..steps import WHY, Step
+from ..text import with_arguments
+
+_FREE = (
+    "If the host refuses the output that was recorded for it, correct the code, free its key, and resubmit it. "
+    "The whole function then runs again, and repeats its work."
+)
+_REPEATED = "A message whose key is finished repeats its recorded output, even after the code has been corrected."
+
+
+def repeats_outputs(services: Services, function: str) -> bool:
+    """Whether a copy writes recorded values to the function's output bindings."""
+    protected = services.once_functions[function]
+    has_outputs = any(str(binding["direction"]).upper() == "OUT" for binding in protected.bindings.values())
+    return has_outputs and protected.declaration.outputs == "repeat"
+
+
+async def freeing(services: Services, function: str, key: str | None) -> Step | None:
+    """Return the step that lets corrected code run, if the key is finished and repeats a recorded output.
+
+    It is only advice, so a failure of the store is ignored.
+    """
+    if not (key and repeats_outputs(services, function)):
+        return None
+
+    found = None
+    with suppress(InvalidRequest, ServiceUnavailable):
+        async with services.calling(Service.COSMOS):
+            found = await services.runtime.once(services.once_functions[function].declaration).read(key)
+    if found is None or found[1].result is None:
+        return None
+
+    arguments = ("effects", "resolve", key, function, "--not-done", "--correct", *WHY)
+    return Step(_FREE, arguments, takes_many=True, is_irreversible=True)
+
+
+async def with_freeing(services: Services, function: str, key: str | None, text: str) -> str:
+    """Add the same advice to the text that describes a resubmission."""
+    step = await freeing(services, function, key)
+    return f"{text} {with_arguments(step.advice, step.arguments)}" if step else text
+
+
+def finding_keys(listing: tuple[str, ...]) -> Step:
+    """Advise on a whole queue, whose keys have not been read."""
+    return Step(f"{_REPEATED} If the host refuses that output, the list shows how to free the key.", listing)
