@@ -76,7 +76,7 @@ TRIGGERS = {
     ),
     "Service Bus": Trigger(lambda app: app.service_bus_queue_trigger("message", "Bus", "queue"), _service_bus),
     "Event Hubs": Trigger(
-        lambda app: app.event_hub_message_trigger("message", "Hubs", "hub", cardinality="many"),
+        lambda app: app.event_hub_message_trigger("message", "Hubs", "hub", cardinality="many", data_type="binary"),
         lambda id: func.EventHubEvent(body=_body(id)),
         is_batch=True,
     ),
@@ -116,6 +116,18 @@ def swallowing(function, is_async):
             return await function(message)
 
     return functools.wraps(function)(logged_async if is_async else logged)
+
+
+def looping(work, is_async):
+    def read(message):
+        for item in message:
+            work(item)
+
+    async def read_async(message):
+        for item in message:
+            await work(item)
+
+    return read_async if is_async else read
 
 
 class Storage:
