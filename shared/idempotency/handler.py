@@ -75,11 +75,6 @@ class Handler[M]:
     def compares_subjects(self) -> bool:
         return self.meaning is nothing_else
 
-    @property
-    def defines_copies(self) -> bool:
-        """Whether the handler has its own rule for which messages are copies of each other."""
-        return self.identity is not message_id or self.fingerprint is not None
-
     def check(self, consumer: str) -> None:
         """Raise `ValueError` for options that cannot be combined."""
         if self.effects and not isinstance(self.placement, InboxMarker):

@@ -8,7 +8,7 @@ from collections.abc import Mapping
 from datetime import datetime, timedelta
 from typing import Any
 
-from ..diagnostics.mistakes import current_mistakes
+from ..diagnostics.mistakes import LikelyMistake
 from ..storage.store import Body, Document
 from .marker import FIELD
 from .tombstones import EARLIER, TOMBSTONE, Recreate, marker_field, recreate, retention_of
@@ -29,23 +29,23 @@ def reuse_id(tombstone: Document, entity: Body, now: datetime) -> Recreate:
     """Return the write that replaces a tombstone with an entity that has a marker of its own.
 
     The tombstone's marker is kept for one more retention window, which is at least as long as the tombstone would last.
+    Raises `LikelyMistake` if there is no room for it.
     """
+    if not marker_field(tombstone.body):
+        return recreate(tombstone, entity)  # A latest state's tombstone has no marker to keep.
+
     last = {name: value for name, value in marker_field(tombstone.body).items() if name not in (TOMBSTONE, EARLIER)}
     last[EXPIRES_AT] = (now + timedelta(seconds=retention_of(last))).isoformat()
 
-    earlier = _within_limit([last, *earlier_markers(tombstone.body, now)], entity[FIELD]["consumer"])
+    earlier = [last, *earlier_markers(tombstone.body, now)]
+    _check_size(earlier, entity[FIELD]["consumer"])
     return recreate(tombstone, {**entity, FIELD: {**entity[FIELD], EARLIER: earlier}})
 
 
-def _within_limit(markers: list[Mapping[str, Any]], consumer: str) -> list[Mapping[str, Any]]:
-    size = 0
-    for count, marker in enumerate(markers):
-        size += len(json.dumps(marker, separators=(",", ":")))
-        if size > MAX_BYTES:
-            current_mistakes().report(
-                f"{consumer} reuses an entity's id so often that its earlier markers exceed {MAX_BYTES // 1024} KiB. "
-                "The oldest cannot be kept, so a copy of their messages would be processed again. Remove entity_id= to "
-                "store separate markers, give each entity its own id, or return a smaller result from the handler."
-            )
-            return markers[:count]
-    return markers
+def _check_size(markers: list[Mapping[str, Any]], consumer: str) -> None:
+    if sum(len(json.dumps(marker, separators=(",", ":"))) for marker in markers) > MAX_BYTES:
+        raise LikelyMistake(
+            f"{consumer} reuses an entity's id so often that its earlier markers exceed {MAX_BYTES // 1024} KiB. "
+            "Without the oldest, a copy of their messages would be processed again. Remove entity_id= to store "
+            "separate markers, give each entity its own id, or return a smaller result from the handler."
+        )

@@ -4,10 +4,11 @@ A source that sends a copy may go on sending them, as a job does that lists the 
 life counted only from the first delivery, the message would run again at the end of each retention period.
 """
 
+from dataclasses import replace
 from datetime import datetime, timedelta
 
 from ..storage.store import Document, Replace
-from .marker import Marker
+from .marker import FIELD, Marker
 
 RENEWED_AT = "renewedAt"
 """The document field, beside the marker, that holds the time of the last renewal."""
@@ -15,14 +16,37 @@ _RENEWALS_PER_RETENTION = 4
 """More would cost more writes. With fewer, copies would have to come closer together to keep their marker."""
 
 
-def renewal_of(document: Document, marker: Marker, now: datetime) -> Replace | None:
-    """Return the write that restarts a finished marker's time to live, or None if it is not due."""
-    if marker.claim or document.ttl is None:
+def renewal_interval(retention: timedelta) -> timedelta:
+    """Return how long after a write a copy renews its marker."""
+    return retention / _RENEWALS_PER_RETENTION
+
+
+def written_at(document: Document, marker: Marker | None) -> datetime | None:
+    """Return the time of a document's last renewal, or else that of its marker's commit."""
+    renewed_at = document.body.get(RENEWED_AT)
+    if renewed_at:
+        return datetime.fromisoformat(renewed_at)
+    return marker.processed_at if marker else None
+
+
+def renewal_of(document: Document, marker: Marker | None, now: datetime) -> Replace | None:
+    """Return the write that restarts a finished marker's time to live, or None if it is not due.
+
+    `marker` is None for the tombstone of a latest state. It does not say when it was written, so the first copy renews.
+    """
+    if (marker and marker.claim) or document.ttl is None:
         return None
 
-    renewed_at = document.body.get(RENEWED_AT)
-    written_at = datetime.fromisoformat(renewed_at) if renewed_at else marker.processed_at
-    if now - written_at < timedelta(seconds=document.ttl) / _RENEWALS_PER_RETENTION:
+    since = written_at(document, marker)
+    if since and now - since < renewal_interval(timedelta(seconds=document.ttl)):
         return None
 
     return Replace(document.id, {**document.body, RENEWED_AT: now.isoformat()}, document.etag, ttl=document.ttl)
+
+
+def without_results(renewal: Replace, marker: Marker) -> Replace:
+    """Remove what the handler and its calls returned, so that copies do not keep personal data for ever."""
+    stored = {**renewal.body[FIELD], "result": None}
+    if marker.effects:
+        stored["effects"] = {step: replace(record, result=None).to_json() for step, record in marker.effects.items()}
+    return replace(renewal, body={**renewal.body, FIELD: stored})

@@ -6,7 +6,6 @@ The subject is stored beside the fingerprint and not in it, so that markers and 
 import hashlib
 from typing import TYPE_CHECKING
 
-from ..config import ConsumerConfig
 from ..errors import FingerprintMismatch
 from ..handler import Handler
 from ..identity.delivery import Delivery
@@ -32,28 +31,15 @@ def digest_of(subject: str | None) -> str | None:
     return hashlib.sha256(subject.encode(errors="surrogatepass")).hexdigest()[:_DIGITS] if subject else None
 
 
-def check_subject[M](
-    config: ConsumerConfig[M], handler: Handler[M], message: "IdentifiedMessage", marker: Marker
-) -> None:
+def check_subject[M](handler: Handler[M], message: "IdentifiedMessage", marker: Marker) -> None:
     """Raise `FingerprintMismatch` if both the delivery and its marker have a subject, and the two differ.
 
-    A consumer with `identity=` or `fingerprint=` expects copies that differ, so it only warns, unless it is strict or
-    has several handlers. The type that `subject_from=` reads is compared in the same way.
+    The type that `subject_from=` reads is compared in the same way.
     """
     is_other_subject = marker.subject_digest and subject_digest(message.delivery) not in (None, marker.subject_digest)
     is_other_type = marker.type_digest and message.type_digest not in (None, marker.type_digest)
-    if not ((is_other_subject or is_other_type) and handler.compares_subjects):
-        return
-
-    routing = config.routing
-    is_other_message = is_other_type or (routing and len(config.handlers) > 1 and not routing.subject_from)
-    if config.mistakes.strict or is_other_message or not handler.defines_copies:
+    if (is_other_subject or is_other_type) and handler.compares_subjects:
         raise FingerprintMismatch(
             f"Message {marker.message_id} (consumer {marker.consumer}, key {marker.key}) was processed with another "
             f"subject. Give different messages different ids. {_OPT_OUT}"
         )
-
-    config.mistakes.report(
-        f"{config.name} treats a message as a copy although the first one had another subject. If these are different "
-        f"messages, give them different ids or add the subject to identity=. {_OPT_OUT}"
-    )
