@@ -5,7 +5,6 @@ from dataclasses import replace
 import pytest
 
 from shared.idempotency import CompletedMarkers, Duplicate, Effect, Processed, Reason, Rejected
-from shared.idempotency.diagnostics.mistakes import Mistakes
 from tests.support.counter import DAY, FIVE, delivery, kinds
 
 
@@ -46,7 +45,7 @@ async def test_the_marker_keeps_its_fingerprint_and_does_not_reveal_the_subject(
 
 async def test_an_empty_meaning_turns_the_comparison_off_also_for_existing_markers(bench):
     await bench.consumer().consume(about("Paid"))
-    consumer = bench.consumer(meaning=lambda _: (), mistakes=Mistakes(strict=True))
+    consumer = bench.consumer(meaning=lambda _: ())
     assert isinstance(await consumer.consume(about("Cancelled")), Duplicate)
 
 
@@ -57,14 +56,10 @@ async def test_another_subject_is_a_mismatch_although_only_the_first_handler_has
 
 
 @pytest.mark.parametrize("rule", [{"identity": lambda _: "order"}, {"fingerprint": lambda _: b""}])
-async def test_a_consumer_with_its_own_rule_for_copies_rejects_only_if_it_is_strict(bench, rule):
+async def test_a_consumer_with_its_own_rule_for_copies_also_compares_subjects(bench, rule):
     consumer = bench.consumer(**rule)
     await consumer.consume(about("Paid"))
-    assert isinstance(await consumer.consume(about("Cancelled")), Duplicate)
-    (problem,) = consumer.mistakes.reported
-    assert ("another subject" in problem, "Cancelled" in problem) == (True, False)
-    strict = bench.consumer(**rule, mistakes=Mistakes(strict=True))
-    assert (await strict.consume(about("Cancelled"))).reason is Reason.FINGERPRINT_MISMATCH
+    assert (await consumer.consume(about("Cancelled"))).reason is Reason.FINGERPRINT_MISMATCH
 
 
 async def test_another_subject_does_not_take_over_a_claim(inbox):

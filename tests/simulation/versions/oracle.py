@@ -1,4 +1,4 @@
-"""Requires a reason for each message that is not applied, and for each warning."""
+"""Requires a reason for each message that is not applied."""
 
 from collections import defaultdict
 from itertools import pairwise
@@ -7,20 +7,16 @@ from shared.idempotency import Reason, Rejected, Stale
 
 from ..generated.oracle import Violation
 
-TIE_WARNING = "same version"
-ZERO_WARNING = "received version 0"
 REMEMBERED_VERSIONS = 32
 """The manual says that a reused strict version is noticed only among this many."""
 
 
 class Oracle:
-    def __init__(self, scenario, warnings):
-        """`warnings` returns the texts that the app has logged so far."""
+    def __init__(self, scenario):
         self.applied = defaultdict(list)
         """Each entity's committed changes, in order."""
         self.reached = set()
         self._scenario = scenario
-        self._warnings = warnings
         self._ended = set()
         self._rejected_entities = set()
 
@@ -51,8 +47,6 @@ class Oracle:
             return "higher version"
         if not self._twin_of(change):
             return None
-        if self._was_warned(TIE_WARNING):
-            return "overtaken tie" if newer else "tie"
         return len(newer) >= REMEMBERED_VERSIONS and "tie beyond the limit"
 
     def _why_rejected(self, change, reason):
@@ -63,7 +57,8 @@ class Oracle:
         match reason:
             case Reason.FINGERPRINT_MISMATCH:
                 twin = self._twin_of(change)
-                return twin and twin.content != change.content and "reused version"
+                is_overtaken = change.version < max(versions, default=0)
+                return twin and twin != change and ("overtaken tie" if is_overtaken else "reused version")
             case Reason.REFUSED:
                 return is_strict and change.version == 0 and versions[:1] == [1] and "late zero"
             case Reason.FAILED:
@@ -78,9 +73,6 @@ class Oracle:
     def _twin_of(self, change):
         return next((other for other in self.applied[change.entity] if other.version == change.version), None)
 
-    def _was_warned(self, text):
-        return any(text in warning for warning in self._warnings())
-
     def check_end(self):
         scenario = self._scenario
         if unfinished := set(range(len(scenario.changes))) - self._ended:
@@ -88,12 +80,6 @@ class Oracle:
 
         for entity, applied in self.applied.items():
             self._check_order(entity, [change.version for change in applied])
-
-        if self._was_warned(TIE_WARNING) and "tie" not in scenario.oddities:
-            raise Violation("The app was warned of a reused version, although none was reused.")
-        has_zero = scenario.mode == "strict" and any(change.version == 0 for change in scenario.changes)
-        if self._was_warned(ZERO_WARNING) and not has_zero:
-            raise Violation("The app was warned of a strict version 0, although there was none.")
 
     def _check_order(self, entity, versions):
         steps = {later - earlier for earlier, later in pairwise(versions)}

@@ -5,8 +5,9 @@ from itertools import product
 
 import pytest
 
-from shared.idempotency.ordering import latest_state, versions
-from shared.idempotency.processing import handler_run
+from shared.idempotency.config import ConsumerConfig
+from shared.idempotency.markers.state_records import StateRecord
+from shared.idempotency.ordering import versions
 from shared.idempotency.retries.backoff import Backoff
 from tests.support.effect_bench import run_virtually
 
@@ -26,9 +27,13 @@ def test_every_message_is_applied_or_there_is_a_reason():
         reached |= covered
 
     consumers = map(" on ".join, product(["plain", "strict", "latest"], ["queue", "sessions", "hub"]))
-    stale = {"copy", "higher version", "tie", "overtaken tie"}
-    rejected = {"reused version", "late zero", "gap", "blocked"}
+    stale = {"copy", "higher version"}
+    rejected = {"reused version", "overtaken tie", "late zero", "gap", "blocked"}
     assert reached >= {*consumers, *stale, *rejected, "flow"}
+
+
+def without_zero_unrecorded(*arguments, strict_fields=versions._strict_fields):
+    return {**strict_fields(*arguments), "withoutZero": False}
 
 
 def first_violation():
@@ -38,17 +43,17 @@ def first_violation():
 @pytest.mark.parametrize(
     ("owner", "name", "bug", "violation"),
     [
-        (versions, "_check_version_zero", lambda *_: None, "version=0"),
+        (versions, "_strict_fields", without_zero_unrecorded, "version=0"),
         (versions, "_RECENT_STRICT_VERSIONS", 1, "is older than the stored version"),
-        (versions, "_is_same_message", lambda *_: False, "although none was reused"),
-        (handler_run, "_routed_type", lambda *_: None, "ended as Stale"),
-        (latest_state, "_is_part_of", lambda *_: True, "is not newer than"),
+        (versions, "_is_same_message", lambda *_: False, "ended as Rejected"),
+        (ConsumerConfig, "compared_type", lambda *_: None, "ended as Stale"),
+        (StateRecord, "is_repeated_by", lambda *_: True, "is not newer than"),
         (Backoff, "delay_until_turn", lambda backoff, gap, _: backoff.next_delay(gap), "Strict versions in order took"),
     ],
     ids=[
         "a late version 0 is dropped",
         "an overtaken tie is not noticed",
-        "a copy is reported",
+        "a copy is rejected",
         "the type is not compared",
         "a tie of states is not noticed",
         "early versions back off",

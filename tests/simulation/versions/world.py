@@ -14,7 +14,6 @@ from shared.transports import event_hubs
 from tests.idempotency.retries.broker import Queue, limits, now
 from tests.support import event_batches
 from tests.support.effect_bench import LoopClock
-from tests.support.logged_warnings import logged_warnings
 
 from ..generated.oracle import Violation
 from .oracle import Oracle
@@ -54,8 +53,7 @@ class World:
         self.seconds = 0.0
         """The time from the first message until the last outcome."""
         self.random = seeded("versions", schedule.pick(1_000_000) if schedule else 0)
-        self._warnings = []
-        self._oracle = Oracle(scenario, lambda: self._warnings)
+        self._oracle = Oracle(scenario)
         self._violations = []
         self.reached = self._oracle.reached
 
@@ -63,14 +61,13 @@ class World:
         scenario = self.scenario
         self.reached.add(f"{scenario.mode} on {scenario.trigger}")
 
-        with logged_warnings() as self._warnings:
-            database = Database(self)
-            adapters = Adapters(
-                store=lambda _: database, parking=self, hook=self._observe, clock=LoopClock(), random=self.random.random
-            )
-            app = self._app()
-            workers = [Runtime(app, {}, adapters).consumers["changes"] for _ in range(scenario.instances)]
-            await (self._read_hub(workers) if scenario.trigger == "hub" else self._read_queue(workers))
+        database = Database(self)
+        adapters = Adapters(
+            store=lambda _: database, parking=self, hook=self._observe, clock=LoopClock(), random=self.random.random
+        )
+        app = self._app()
+        workers = [Runtime(app, {}, adapters).consumers["changes"] for _ in range(scenario.instances)]
+        await (self._read_hub(workers) if scenario.trigger == "hub" else self._read_queue(workers))
 
         if self._violations:
             raise self._violations[0]

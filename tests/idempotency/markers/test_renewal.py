@@ -1,0 +1,172 @@
+"""With the default retention, copies keep a consumer's marker."""
+
+from dataclasses import replace
+from datetime import timedelta
+
+import pytest
+
+from shared.app import Adapters, IdempotentApp, Runtime
+from shared.idempotency import Duplicate, Effect, InboxMarker, Processed, RetentionWindow, TransientFailure
+from shared.operations.failed_messages.prediction import Advice, predict
+from shared.testing import Harness
+from tests.support.counter import DAY, delivery, kinds, many
+
+QUARTER = DAY.seconds / 4
+INVOICE = {"firm": "acme", "number": "17"}
+
+
+def books():
+    app = IdempotentApp(database="shop")
+    return app, {"container": app.container("books", partition_key="/firm"), "partition": "firm"}
+
+
+async def book(message: dict, work):
+    total = await work.get("total") or {"id": "total", "bookings": 0}
+    work.upsert(total | {"bookings": total["bookings"] + 1})
+
+
+@pytest.mark.parametrize(
+    ("trigger", "options", "days_apart", "bookings"),
+    [
+        ("on_queue", {}, 3, 1),
+        ("on_queue", {}, 20, 1),
+        ("on_queue", {"sessions": True}, 3, 1),
+        ("on_event_hub", {}, 3, 1),
+        ("on_queue", {}, 30, 4),
+        ("on_queue", {"retention": timedelta(days=28)}, 3, 4),
+    ],
+    ids=["frequent", "rare", "sessions", "a hub", "further apart than the retention", "a chosen retention"],
+)
+async def test_copies_for_four_months(trigger, options, days_apart, bookings):
+    app, common = books()
+    getattr(app, trigger)("invoices", identity="number", **common, **options)(book)
+    session = {"session_id": "s1"} if "sessions" in options else {}
+
+    harness = Harness(app)
+    for _ in range(120 // days_apart):
+        await harness.send("invoices", INVOICE, **session)
+        await harness.advance(timedelta(days=days_apart))
+    assert (await harness.get("books", "acme", "total"))["bookings"] == bookings
+
+
+async def test_retries_of_a_request_do_not_keep_its_response():
+    app, common = books()
+    app.on_http("invoices", **common)(book)
+
+    harness = Harness(app)
+    for _ in range(3):
+        await harness.request("POST", "invoices", INVOICE, idempotency_key="k1")
+        await harness.advance(timedelta(days=20))
+    assert (await harness.get("books", "acme", "total"))["bookings"] == 2
+
+
+async def test_copies_keep_a_deleted_entity_deleted():
+    app, common = books()
+
+    @app.on_queue("invoices", identity="number", entity_id="number", **common)
+    async def create(message: dict, work):
+        work.create({"id": message["number"]})
+
+    @app.on_queue("erasures", **common)
+    async def erase(message: dict, work):
+        await work.get(message["number"])
+        work.delete(message["number"])
+
+    harness = Harness(app)
+    await harness.send("invoices", INVOICE)
+    await harness.send("erasures", INVOICE)
+    for _ in range(12):
+        await harness.advance(timedelta(days=10))
+        assert isinstance(await harness.send("invoices", INVOICE), Duplicate)
+
+
+async def test_redeliveries_cost_a_request_only_when_the_renewal_is_due(inbox):
+    app, common = books()
+    app.on_queue("invoices", **common | {"container": app.container("accounts", partition_key="/account")})(book)
+    adapters = Adapters(store=lambda _: inbox.store, clock=inbox.clock)
+    consumer = Runtime(app, {}, adapters).consumers["invoices"].consumer
+    message = replace(delivery(INVOICE), enqueued_at=inbox.clock.now())
+    await consumer.consume(message)
+
+    requests = {}
+    for day in range(1, 23):
+        inbox.clock.advance(DAY.seconds)
+        inbox.store.calls.clear()
+        assert isinstance(await consumer.consume(replace(message, attempt=2)), Duplicate)
+        requests |= {day: list(inbox.store.calls)} if inbox.store.calls else {}
+    assert requests == dict.fromkeys([7, 14, 21], ["read", "commit"])
+
+
+@pytest.mark.parametrize(("seconds", "commits"), [(QUARTER - 1, 0), (QUARTER, 2)])
+async def test_a_batch_shares_the_commits_of_its_renewals(inbox, seconds, commits):
+    consumer = inbox.consumer(renews=True)
+    await consumer.consume_all(many(150))
+    inbox.clock.advance(seconds)
+    inbox.store.calls.clear()
+
+    assert kinds(await consumer.consume_all(many(150, attempt=2) * 2)) == [Duplicate] * 300
+    assert inbox.store.calls.count("commit") == commits
+
+
+async def test_a_marker_that_another_worker_renews_does_not_stop_the_other_renewals(inbox):
+    consumer = inbox.consumer(renews=True)
+    copies = many(3, attempt=2)
+    await consumer.consume_all(copies)
+    inbox.clock.advance(3 * QUARTER)
+
+    inbox.store.on_commit = [lambda: inbox.consumer(renews=True).consume(copies[1])]
+    await consumer.consume_all(copies)
+    inbox.clock.advance(3 * QUARTER)
+    assert kinds(await consumer.consume_all(copies)) == [Duplicate] * 3
+
+
+async def test_a_failed_renewal_fails_no_copy(inbox):
+    consumer = inbox.consumer(renews=True)
+    await consumer.consume(delivery())
+    inbox.clock.advance(QUARTER)
+
+    inbox.store.on_commit = [TransientFailure("The database is down.")]
+    assert isinstance(await consumer.consume(delivery(attempt=2), patience=0), Duplicate)
+    assert not inbox.store.on_commit
+
+
+async def test_other_content_under_the_id_renews_nothing(inbox):
+    consumer = inbox.consumer(renews=True)
+    await consumer.consume(delivery())
+    inbox.clock.advance(3 * QUARTER)
+    await consumer.consume(delivery({"amount": 6}))
+
+    inbox.clock.advance(QUARTER)
+    assert isinstance(await consumer.consume(delivery({"amount": 6})), Processed)
+
+
+async def test_a_renewal_drops_the_results_and_takes_a_raised_retention(inbox):
+    async def look_up(key):
+        return "Ada"
+
+    async def greet(message, work):
+        return await work.effect("look up", look_up)
+
+    options = {"handler": greet, "effects": [Effect(name="look up")], "renews": True}
+    await inbox.consumer(**options).consume(delivery())
+    inbox.clock.advance(QUARTER)
+    raised = inbox.consumer(**options, placement=InboxMarker(RetentionWindow(2 * DAY.seconds)))
+    await raised.consume(delivery(attempt=2))
+
+    stored = await inbox.memory.read("1", f"marker-{inbox.events[-1].key}")
+    assert ("Ada" in str(stored.body), stored.ttl) == (False, 2 * DAY.seconds)
+    assert (await raised.consume(delivery(attempt=2))).result is None
+
+
+async def test_a_command_finds_a_renewed_marker_and_does_not_renew_it(inbox):
+    consumer = inbox.consumer(renews=True)
+    message = replace(delivery(attempt=2), enqueued_at=inbox.clock.now())
+    await consumer.consume(message)
+    inbox.clock.advance(3 * QUARTER)
+    await consumer.consume(message)
+
+    advice = []
+    for _ in range(2):
+        inbox.clock.advance(3 * QUARTER)
+        advice += [prediction.advice for prediction in await predict(consumer, [[message]])]
+    assert advice == [Advice.DONE, Advice.SKIP]
