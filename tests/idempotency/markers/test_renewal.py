@@ -94,7 +94,7 @@ async def test_redeliveries_cost_a_request_only_when_the_renewal_is_due(inbox):
         inbox.store.calls.clear()
         assert isinstance(await consumer.consume(replace(message, attempt=2)), Duplicate)
         requests |= {day: list(inbox.store.calls)} if inbox.store.calls else {}
-    assert requests == dict.fromkeys([7, 14, 21], ["read", "commit"])
+    assert requests == {day: ["read", "commit"] for day in (7, 14, 21)}
 
 
 @pytest.mark.parametrize(("seconds", "commits"), [(QUARTER - 1, 0), (QUARTER, 2)])
