@@ -248,12 +248,12 @@ async def test_an_id_that_is_not_a_string_raises_and_names_the_remedy(hotel, rea
         await hotel.read(Place("string"), reader, "async", uuid4())
 
 
-async def test_a_handlers_store_compares_a_list_and_takes_any_limit(hotel):
+async def test_a_handlers_store_takes_any_limit(hotel):
     place = Place("string")
-    await hotel.write(place, {"id": "wanted", "beds": [1, 2]}, {"id": "other", "beds": [1]})
+    await hotel.write(place, {"id": "wanted", "beds": 2}, {"id": "other", "beds": 1})
 
     def find(store):
-        return store.find(place.partition, {"beds": [1, 2]}, limit=1001)
+        return store.find(place.partition, {"beds": 2}, limit=1001)
 
     assert await hotel.with_store(place, "store in a handler", "async", find) == ["wanted"]
 

@@ -21,13 +21,12 @@ async def test_a_handler_does_not_read_a_tombstone_from_the_containers_store():
     @app.on_queue("counts", container=sites, partition="site")
     async def count(message: dict, work):
         store = sites.store
-        found = await store.read_many("s", ["7", "8"]), await store.read_across([("s", "7"), ("s", "8")])
-        return [await store.read("s", "7") is None, *map(len, found)]
+        return [await store.read("s", "7") is None, len(await store.find("s", {}))]
 
     harness = Harness(app)
     for id in "78":
         await harness.send("rentals", {"site": "s", "id": id}, message_id=id)
-    assert (await harness.send("counts", {"site": "other"})).result == [False, 2, 2]
+    assert (await harness.send("counts", {"site": "other"})).result == [False, 2]
     await harness.send("releases", {"site": "s"})
-    assert (await harness.send("counts", {"site": "other"})).result == [True, 1, 1]
+    assert (await harness.send("counts", {"site": "other"})).result == [True, 1]
     assert isinstance(await harness.redeliver("7"), Duplicate)

@@ -4,15 +4,11 @@ The subject is stored beside the fingerprint and not in it, so that markers and 
 """
 
 import hashlib
-from typing import TYPE_CHECKING
 
 from ..errors import FingerprintMismatch
 from ..handler import Handler
 from ..identity.delivery import Delivery
 from .marker import Marker
-
-if TYPE_CHECKING:
-    from ..identity.identified_message import IdentifiedMessage
 
 _DIGITS = 16
 """Only the subjects of one message id are compared with each other, so 64 bits are enough."""
@@ -31,13 +27,13 @@ def digest_of(subject: str | None) -> str | None:
     return hashlib.sha256(subject.encode(errors="surrogatepass")).hexdigest()[:_DIGITS] if subject else None
 
 
-def check_subject[M](handler: Handler[M], message: "IdentifiedMessage", marker: Marker) -> None:
+def check_subject[M](handler: Handler[M], delivery: Delivery, type_digest: str | None, marker: Marker) -> None:
     """Raise `FingerprintMismatch` if both the delivery and its marker have a subject, and the two differ.
 
-    The type that `subject_from=` reads is compared in the same way.
+    `type_digest` stands for the type that `subject_from=` reads, which is compared in the same way.
     """
-    is_other_subject = marker.subject_digest and subject_digest(message.delivery) not in (None, marker.subject_digest)
-    is_other_type = marker.type_digest and message.type_digest not in (None, marker.type_digest)
+    is_other_subject = marker.subject_digest and subject_digest(delivery) not in (None, marker.subject_digest)
+    is_other_type = marker.type_digest and type_digest not in (None, marker.type_digest)
     if (is_other_subject or is_other_type) and handler.compares_subjects:
         raise FingerprintMismatch(
             f"Message {marker.message_id} (consumer {marker.consumer}, key {marker.key}) was processed with another "

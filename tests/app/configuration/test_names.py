@@ -94,9 +94,9 @@ async def test_without_its_setting_a_store_or_sender_fails_like_an_outage(app):
 
 def test_a_capture_file_has_the_real_name_of_its_hub(app):
     declared, path = Runtime(app, {}).consumers["%Totals%/%Stage%"], "/0/2026/01/01/00/00/00.avro"
-    assert reader_of(f"totals{path}", declared, None, SETTINGS).subscribed.hub == "%Totals%"
+    assert reader_of(f"totals{path}", declared, SETTINGS).subscribed.hub == "%Totals%"
     with pytest.raises(InvalidRequest, match="reads totals"):
-        reader_of(f"other{path}", declared, None, SETTINGS)
+        reader_of(f"other{path}", declared, SETTINGS)
 
 
 async def test_the_harness_needs_no_settings(app):

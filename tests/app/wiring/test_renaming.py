@@ -1,13 +1,15 @@
 """With `renamed_from=`, a renamed source keeps its markers, versions and claims."""
 
 from datetime import UTC, datetime
-from types import SimpleNamespace
 
 import pytest
 from pydantic import create_model
 
-from shared.app import DeclarationError, IdempotentApp, Runtime
+from shared.app import DeclarationError, IdempotentApp
 from shared.idempotency import Delivery, Duplicate, Effect, Processed, Stale, TransientFailure, Versions
+from shared.operations.environment.services import Services
+from shared.operations.environment.target import Target
+from shared.operations.failed_messages.dead_letters import DeadLetters
 from shared.operations.failed_messages.identification import key_of
 from shared.operations.failed_messages.model import FailedMessage
 from shared.operations.failed_messages.remedies import next_step
@@ -136,7 +138,6 @@ async def test_a_dead_letter_of_the_earlier_queue_is_resubmitted_to_the_renamed_
     @app.on_queue("new", renamed_from="old", container=app.container("a", partition_key="/a"), partition="a")
     async def handle(message: dict, work): ...
 
-    runtime = Runtime(app, {})
     message = FailedMessage(
         name="/old:2",
         consumer="/old",
@@ -147,9 +148,6 @@ async def test_a_dead_letter_of_the_earlier_queue_is_resubmitted_to_the_renamed_
         since=datetime.now(UTC),
         body_bytes=2,
     )
-    services, source = (
-        SimpleNamespace(app=app, runtime=runtime, consumers=runtime.consumers, once_functions={}),
-        SimpleNamespace(command="dead-letters"),
-    )
-    step = await next_step(services, source, message)
+    services = Services.of(app, Target("no services", {}))
+    step = await next_step(services, DeadLetters(services), message)
     assert step.arguments[:5] == ("dead-letters", "resubmit", "/old:2", "--to", "old")

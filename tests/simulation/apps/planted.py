@@ -37,7 +37,7 @@ def _a_read_never_blocks(_, reader, read):
 
 def _fingerprints_hide_a_reused_id(_, check, message, marker):
     outcome = message.identified.judge(marker, passed(check._config))
-    check_subject(message.handler, message.identified, marker)
+    check_subject(message.handler, message.identified.delivery, message.identified.type_digest, marker)
     return outcome or NoOutcome.NEW
 
 
