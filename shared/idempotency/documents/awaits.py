@@ -5,6 +5,8 @@ import inspect
 from collections.abc import Coroutine
 from typing import Any
 
+from ..errors import LibraryText
+
 type Pending[T] = Coroutine[Any, Any, T]
 
 
@@ -55,7 +57,7 @@ async def _close_forgotten(calls: list[tuple[str, Pending[object]]]) -> str | No
         call.close()
 
     written = f"work.{forgotten[0][0]}(...)"
-    return f"The handler never awaited {written}. Nothing was committed. Write `await {written}`."
+    return LibraryText(f"The handler never awaited {written}. Nothing was committed. Write `await {written}`.")
 
 
 def _is_new(call: Pending[object]) -> bool:
