@@ -12,6 +12,7 @@ from opentelemetry.metrics import NoOpMeterProvider
 from shared.app import Adapters, IdempotentApp, Runtime
 from shared.app.wiring.triggers import functions_for
 from shared.idempotency import Effect, Processed, Reason, Rejected, TransientFailure
+from shared.idempotency.errors import LibraryText
 from shared.telemetry import flushing
 from shared.telemetry.flushing import Flusher
 from tests.support.clock import ManualClock
@@ -154,7 +155,7 @@ def timer_function(name, job):
 
 
 @pytest.mark.parametrize("name", ["sweep_outbox", "reconcile_effects"])
-@pytest.mark.parametrize("error", [None, TransientFailure("503")])
+@pytest.mark.parametrize("error", [None, TransientFailure(LibraryText("503"))])
 async def test_a_timer_ends_only_after_its_metrics_are_flushed(monkeypatch, name, error):
     steps = []
 
