@@ -142,7 +142,7 @@ async def conflict(hotel, tmp_path, monkeypatch):
 @pytest.mark.parametrize(
     ("command", "shown"),
     [
-        ("status --without hubs", "azd environment prod"),
+        ("status --without hubs --without logs --without health", "azd environment prod"),
         ("parked list", "azd environment prod"),
         ("parked discard --all --dry-run", "azd environment prod"),
         ("replay bookings m.jsonl --dry-run", "Missing"),
