@@ -1,30 +1,29 @@
 """The worker of a `once` function is killed just before one transfer, and just after another.
 
 The function cannot know which of the two was made, so it parks both messages. The scenario then acts as the operator:
-it asks the bank, resolves each key, and has the messages sent again. The function is in `payouts_app/`, and runs on a
+it asks the bank, resolves each key, and resubmits the messages. The function is in `payouts_app/`, and runs on a
 stack of its own.
 """
 
+import asyncio
+import json
+import os
+from asyncio.subprocess import PIPE
 from collections import Counter
 from collections.abc import Iterable, Mapping
-from contextlib import aclosing
-from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 from functools import partial
 from pathlib import Path
+from typing import Any
 
 from azure.cosmos.aio import ContainerProxy
+from azure.data.tables.aio import TableClient
 from azure.servicebus import ServiceBusMessage
 from azure.servicebus.aio import ServiceBusClient, ServiceBusSender
 
 from local.stack import Stack
-from local.stack.launcher import ROOT
-from shared.app import Runtime
-from shared.idempotency.effects.declaration import Done
-from shared.idempotency.identity.keys import DeduplicationKey
-from shared.idempotency.markers.marker import FIELD
-from shared.idempotency.once import SOURCE, Once
-from shared.idempotency.storage.store import Replace
+from local.stack.launcher import ROOT, module
+from local.stack.whereabouts import published
 
 from ..context import Context
 from ..database import cosmos_client
@@ -32,10 +31,9 @@ from ..evidence import Evidence
 from ..kills import Moment, hold_commit
 from ..messages import encode
 from ..parameters import Parameters
-from ..payouts_app.function_app import app
 from ..report import Report, Row, Summary, lost_and_doubled
 from ..scenario import Scenario
-from ..waiting import deadline, until, while_running
+from ..waiting import Stalled, deadline, until, while_running
 
 APP = Path(__file__).parent.with_name("payouts_app")
 FUNCTION = "pay-out"
@@ -43,9 +41,12 @@ QUEUE = "payouts"
 CONTAINER = "transfers"
 PAST_LOCK_SECONDS = 61
 """Longer than the queue's `lockDuration` in the app's topology.json."""
+WHY = ("--why", "The bank's statement shows which transfers were made.")
 
 HEALTHY = [f"payout-{n}" for n in range(20)]
 INTERRUPTED: Mapping[str, Moment] = {"killed-before": "before", "killed-after": "after"}
+RESUBMITTED = 1
+"""The command sends no copy of the payout that was made."""
 
 
 class Payouts(Scenario):
@@ -71,20 +72,20 @@ class Payouts(Scenario):
             cosmos_client(stack.cosmos.connection_string) as cosmos,
             ServiceBusClient.from_connection_string(stack.service_bus.connection_string) as client,
             client.get_queue_sender(QUEUE) as sender,
-            aclosing(Runtime(app, stack.services.settings())) as runtime,
         ):
             bank = cosmos.get_database_client("bank").get_container_client(CONTAINER)
-            keys = runtime.once(app.declarations.once[FUNCTION].declaration)
-            await while_running(stack, self._measure(stack, sender, bank, keys))
+            settings = context.logs / QUEUE / "run.json"
+            with published(stack, settings):
+                await while_running(stack, self._measure(stack, sender, bank, settings))
 
-    async def _measure(self, stack: Stack, sender: ServiceBusSender, bank: ContainerProxy, keys: Once) -> None:
+    async def _measure(self, stack: Stack, sender: ServiceBusSender, bank: ContainerProxy, settings: Path) -> None:
         await _send(sender, HEALTHY + self.copies)
         await _until_empty(stack)
 
-        await _kill_during_transfers(stack, sender, keys)
+        await _kill_during_transfers(stack, sender)
         await _until_empty(stack)
 
-        self.stopped = await _resolve_stopped_keys(keys, paid=await _transfers(bank))
+        self.stopped = await _repair(settings, paid=await _transfers(bank))
         await _send(sender, INTERRUPTED)
         await _until_empty(stack)
 
@@ -97,11 +98,11 @@ class Payouts(Scenario):
     def check(self, evidence: Evidence) -> Report:  # noqa: ARG002 - the evidence is that of the sample's stack
         expected = Counter([*HEALTHY, *INTERRUPTED])
         lost, doubled = lost_and_doubled(expected, self.transfers)
-        absorbed = self.completed - self.transfers.total()
+        absorbed = self.completed - self.transfers.total() - self.stopped
         repeats = len(self.copies) + len(INTERRUPTED)
 
         rows = [
-            Row("messages sent", self.sent, expected.total() + repeats, key="sent"),
+            Row("messages sent", self.sent, expected.total() + repeats + RESUBMITTED, key="sent"),
             Row("keys stopped by the kill", self.stopped, len(INTERRUPTED), key="stopped"),
             Row("duplicates absorbed", absorbed, repeats),
             Row("dead-lettered", self.dead_lettered, 0),
@@ -112,7 +113,7 @@ class Payouts(Scenario):
         return Report("read from the broker and the bank", rows, summary)
 
 
-async def _kill_during_transfers(stack: Stack, sender: ServiceBusSender, keys: Once) -> None:
+async def _kill_during_transfers(stack: Stack, sender: ServiceBusSender) -> None:
     for payout, moment in INTERRUPTED.items():
         await hold_commit(stack.cosmos, moment, partial(_send, sender, [payout]), CONTAINER, payout)
 
@@ -120,37 +121,53 @@ async def _kill_during_transfers(stack: Stack, sender: ServiceBusSender, keys: O
     await stack.cosmos.clear_faults()
     await stack.cosmos.release()
 
-    for payout in INTERRUPTED:
-        await _expire_claim(keys, payout)
+    await _expire_claims(stack)
     await stack.host.wait_running(after=killed)
     await stack.service_bus.advance_clock(PAST_LOCK_SECONDS)
 
 
-async def _expire_claim(keys: Once, payout: str) -> None:
+async def _expire_claims(stack: Stack) -> None:
     """Save the 90 seconds for which a redelivery would wait for the killed worker."""
-    found = await keys.read(_key_of(payout))
-    if found and (claim := found[1].claim):
-        document, marker = found
-        expired = replace(marker, claim=replace(claim, until=datetime.now(UTC) - timedelta(minutes=5)))
-        write = Replace(document.id, {**document.body, FIELD: expired.to_json()}, document.etag, ttl=document.ttl)
-        partition, _ = keys.place_of(marker.key)
-        await keys.store.commit(partition, [write])
+    expired = (datetime.now(UTC) - timedelta(minutes=5)).isoformat()
+    storage = stack.services.settings()["AzureWebJobsStorage"]
+
+    async with deadline("the claims to be changed"), TableClient.from_connection_string(storage, "OnceKeys") as table:
+        async for row in table.list_entities():
+            document = json.loads(row["Body0"])
+            claim = document["marker"].get("claim")
+            if claim:
+                claim["until"] = expired
+                await table.update_entity({**row, "Body0": json.dumps(document)})
 
 
-async def _resolve_stopped_keys(keys: Once, paid: Counter[str]) -> int:
-    """Do what `effects resolve` does, and return the number of stopped keys."""
-    stopped = 0
-    for payout in INTERRUPTED:
-        found = await keys.read(_key_of(payout))
-        if found and (claim := found[1].claim) and claim.refusal:
-            document, marker = found
-            await keys.resolve(marker, document.etag, Done(None) if paid[payout] else None)
-            stopped += 1
-    return stopped
+async def _repair(settings: Path, paid: Counter[str]) -> int:
+    """Resolve each stopped key, resubmit the parked messages, and return the number of those keys."""
+    stopped = (await _command(settings, "effects", "list"))["items"]
+    for key in stopped:
+        answer = ("--done", "null") if paid[key["message_id"]] else ("--not-done",)
+        await _command(settings, "effects", "resolve", key["name"], FUNCTION, *answer, *WHY)
+
+    await _command(settings, "parked", "resubmit", "--consumer", FUNCTION, *WHY)
+    return len(stopped)
 
 
-def _key_of(payout: str) -> str:
-    return DeduplicationKey.of(FUNCTION, SOURCE, payout).digest
+async def _command(settings: Path, *arguments: str) -> Any:
+    """Run `idempotent-consumers` in the app's folder, and return its JSON output."""
+    name = " ".join(arguments[:2])
+    command = module("shared.cli", "--settings", str(settings), "--json", *arguments)
+    environment = os.environ | {"PYTHONPATH": str(ROOT)}
+    process = await asyncio.create_subprocess_exec(*command, cwd=APP, env=environment, stdout=PIPE, stderr=PIPE)
+
+    try:
+        async with deadline(f"the command `{name}`"):
+            output, errors = await process.communicate()
+    finally:
+        if process.returncode is None:
+            process.kill()
+
+    if process.returncode not in (0, 1) or not output:  # A list exits with 1 if it is not empty.
+        raise Stalled(f"The command `{name}` failed: {errors.decode().strip()}")
+    return json.loads(output)
 
 
 async def _send(sender: ServiceBusSender, payouts: Iterable[str]) -> None:
