@@ -23,7 +23,6 @@ from azure.servicebus.aio import ServiceBusClient, ServiceBusSender
 
 from local.stack import Stack
 from local.stack.launcher import ROOT, module
-from local.stack.whereabouts import published
 
 from ..context import Context
 from ..database import cosmos_client
@@ -74,9 +73,8 @@ class Payouts(Scenario):
             client.get_queue_sender(QUEUE) as sender,
         ):
             bank = cosmos.get_database_client("bank").get_container_client(CONTAINER)
-            settings = context.logs / QUEUE / "run.json"
-            with published(stack, settings):
-                await while_running(stack, self._measure(stack, sender, bank, settings))
+            settings = _write_settings(stack, context.logs / QUEUE / "settings.json")
+            await while_running(stack, self._measure(stack, sender, bank, settings))
 
     async def _measure(self, stack: Stack, sender: ServiceBusSender, bank: ContainerProxy, settings: Path) -> None:
         await _send(sender, HEALTHY + self.copies)
@@ -98,7 +96,7 @@ class Payouts(Scenario):
     def check(self, evidence: Evidence) -> Report:  # noqa: ARG002 - the evidence is that of the sample's stack
         expected = Counter([*HEALTHY, *INTERRUPTED])
         lost, doubled = lost_and_doubled(expected, self.transfers)
-        absorbed = self.completed - self.transfers.total() - self.stopped
+        absorbed = self.completed - self.transfers.total() - RESUBMITTED
         repeats = len(self.copies) + len(INTERRUPTED)
 
         rows = [
@@ -111,6 +109,11 @@ class Payouts(Scenario):
         ]
         summary = Summary(self.sent, absorbed, self.dead_lettered, lost, doubled)
         return Report("read from the broker and the bank", rows, summary)
+
+
+def _write_settings(stack: Stack, file: Path) -> Path:
+    file.write_text(json.dumps({"IsEncrypted": False, "Values": stack.services.settings()}), encoding="utf-8")
+    return file
 
 
 async def _kill_during_transfers(stack: Stack, sender: ServiceBusSender) -> None:

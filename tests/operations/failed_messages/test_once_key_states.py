@@ -216,10 +216,16 @@ async def test_one_command_frees_the_keys_of_one_crash_and_no_others(hotel):
     release = (await stopped())["m-2"]["next_step"]["otherwise"]["otherwise"]
     assert release["command"] in (await hotel.cli("status")).out
     assert (await hotel.cli.json(*with_reason(release["arguments"]), "--dry-run"))["count"] == 3
+    skipped = (await hotel.cli.json(*release["arguments"][:4], *WHY, code=1))["skipped"]
+    assert [item["risks"] for item in skipped] == [["repeated-call"]] * 3
     assert len(await stopped()) == 5
 
     await stopping.take(release)
     assert set(await stopped()) == {"m-0", "m-3"}
+    for item in skipped:
+        latest, *_ = (await hotel.cli.json("audit", "list", item["message_id"]))["actions"]
+        assert (latest["subject"], latest["outcome"]) == (item["name"], "succeeded")
+        assert latest["parameters"]["accepted_risks"] == ["repeated-call"]
     assert (await hotel.cli(*with_reason(release["arguments"]))).code == 2
 
     for sales in (stopping, paying):
