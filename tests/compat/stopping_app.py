@@ -10,7 +10,6 @@ import azure.functions as func
 from azure.functions.servicebus import ServiceBusMessage
 
 from shared.app import IdempotentApp
-from shared.app.wiring.discovery import connect_once
 
 RETENTION = timedelta(days=28)
 ADDRESSES = {"to": "finance", "reply_to": "replies", "reply_to_session_id": "clerk-1"}
@@ -28,7 +27,6 @@ def create_app(*, crashes=False):
         return message.message_id
 
     app.service_bus_queue_trigger("message", "ServiceBusConnection", "refunds", data_type="binary")(refund)
-    connect_once(app)  # Without its trigger, the function would count as a helper.
     return app, refund
 
 

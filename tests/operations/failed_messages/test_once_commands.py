@@ -306,7 +306,7 @@ async def test_work_that_was_done_gives_its_result_to_every_copy(shop):
     assert "already" not in json.dumps(parked["next_step"])
     assert (await shop.cli("effects", "resolve", key, "item", "--done", '"by hand"', *WHY)).code == 0
     assert "already processed" in (await shop.cli("parked", "resubmit", "--consumer", "item", *WHY)).out
-    assert (await shop.deliver("item", id="a"), len(shop.runs)) == ("by hand", 1)
+    assert (await shop.deliver("item", id="a", crash=True), len(shop.runs)) == ("by hand", 1)
     assert (await shop.cli("status")).code == 0
 
 
