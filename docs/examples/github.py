@@ -13,7 +13,7 @@ import azure.functions as func
 from idempotent_consumers import Header, UnitOfWork
 from idempotent_consumers.app import GitHubSignature, IdempotentApp
 
-app = IdempotentApp(database="github", strict=True)
+app = IdempotentApp(database="github")
 repositories = app.container("repositories", partition_key="/repository")
 
 

@@ -11,7 +11,7 @@ from idempotent_consumers import Delivery, SystemProperty, UnitOfWork
 from idempotent_consumers.app import IdempotentApp
 from pydantic import BaseModel
 
-app = IdempotentApp(database="shop", strict=True)
+app = IdempotentApp(database="shop")
 meters = app.container("meters", partition_key="/deviceId")
 device = SystemProperty("iothub-connection-device-id")
 

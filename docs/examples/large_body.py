@@ -20,7 +20,7 @@ from pydantic import BaseModel, Field
 MAX_BYTES = 50_000_000
 API_VERSION = "2024-08-04"  # Azurite refuses the SDK's default, which is newer than any that it knows.
 
-app = IdempotentApp(database="shop", strict=True)
+app = IdempotentApp(database="shop")
 suppliers = app.container("suppliers", partition_key="/supplierId")
 bodies_url = app.setting("BodiesContainerUrl")
 bodies = app.dependency(

@@ -17,7 +17,7 @@ import azure.functions as func
 from idempotent_consumers import UnitOfWork
 from idempotent_consumers.app import IdempotentApp, graph_handshake
 
-app = IdempotentApp(database="graph", strict=True)
+app = IdempotentApp(database="graph")
 mailboxes = app.container("mailboxes", partition_key="/subscription")
 new_mail = app.queue("new-mail")
 client_state = app.setting("GraphClientState")

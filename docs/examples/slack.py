@@ -13,7 +13,7 @@ import azure.functions as func
 from idempotent_consumers import BodyField, Delivery, Include, UnitOfWork
 from idempotent_consumers.app import IdempotentApp, SlackSignature
 
-app = IdempotentApp(database="slack", strict=True)
+app = IdempotentApp(database="slack")
 channels = app.container("channels", partition_key="/channel")
 signature = SlackSignature(app.setting("SlackSecret"))
 

@@ -9,7 +9,7 @@ from typing import Any
 from idempotent_consumers import UnitOfWork
 from idempotent_consumers.app import IdempotentApp
 
-app = IdempotentApp(database="shop", strict=True)
+app = IdempotentApp(database="shop")
 customers = app.container("customers", partition_key="/customerId")
 
 

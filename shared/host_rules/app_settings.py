@@ -38,3 +38,9 @@ def connection_name(settings: Mapping[str, str], connection: str, *, is_service_
         return connection
     prefixed = f"AzureWebJobs{connection}"
     return prefixed if connection_settings(settings, prefixed) else connection
+
+
+def is_disabled(environment: Mapping[str, str], function: str) -> bool:
+    """Whether an app setting turns off the function with this name."""
+    names = f"AzureWebJobs.{function}.Disabled", f"AzureWebJobs_{function}_Disabled"
+    return any(environment.get(name, "").lower() in ("true", "1") for name in names)

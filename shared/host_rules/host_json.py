@@ -75,10 +75,13 @@ def invocation_limit(environment: Mapping[str, str]) -> float:
     return seconds - min(seconds / 10, _MAX_MARGIN)
 
 
-def _host_json(environment: Mapping[str, str], folder: Path | None) -> Path:
+def app_folder(environment: Mapping[str, str]) -> Path:
     """The Functions host sets the first variable. Core Tools and the local host also set the second."""
-    app_folder = environment.get("FUNCTIONS_APPLICATION_DIRECTORY") or environment.get("AzureWebJobsScriptRoot")
-    return Path(folder or app_folder or ".", "host.json")
+    return Path(environment.get("FUNCTIONS_APPLICATION_DIRECTORY") or environment.get("AzureWebJobsScriptRoot") or ".")
+
+
+def _host_json(environment: Mapping[str, str], folder: Path | None) -> Path:
+    return Path(folder or app_folder(environment), "host.json")
 
 
 def _leaves(value: object, *path: str) -> Iterator[tuple[str, object]]:

@@ -11,12 +11,11 @@ from contextlib import chdir, contextmanager
 from pathlib import Path
 from unittest.mock import patch
 
-from shared.app.checks import host_settings
 from shared.idempotency.diagnostics.mistakes import warn_once
 from shared.operations.audit.log import export_to
 
 _ROOT = Path(__file__).parents[2]
-_ONCE_PER_PROCESS = (warn_once, host_settings._log_once, export_to)
+_ONCE_PER_PROCESS = (warn_once, export_to)
 _turn = threading.Lock()
 
 

@@ -1,1 +1,1 @@
-"""Finds mistakes in an app's declarations and message types. Each error or warning says how to correct it."""
+"""Finds mistakes in an app's declarations and message types. Each error says how to correct it."""

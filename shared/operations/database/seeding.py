@@ -8,7 +8,6 @@ from typing import Any
 from ...app import Service
 from ...app.messages.json_reader import InvalidJson, read_json_file
 from ...idempotency import CommitConflict, Create, Operation, Rejection, Replace
-from ...idempotency.diagnostics.mistakes import Mistakes, ReportingTo
 from ...idempotency.documents.filters import matches
 from ...idempotency.documents.ids import document_id
 from ...idempotency.documents.staging import Documents
@@ -109,8 +108,7 @@ async def _prepare(services: Services, container: str, partition: str, document:
     work = Documents(store, partition, None)
     async with services.calling(Service.COSMOS):
         stored = await work.get(document["id"])
-    with ReportingTo(Mistakes(strict=True)):  # A likely mistake here would cost a marker.
-        work.upsert(document)
+    work.upsert(document)
     if not all(matches(each, {}) for each in (document, stored) if each):
         raise ValueError("The library tracks a version or a session in a document with this id. Use another id.")
     intake.bodies(partition, work.operations)  # The stored marker counts towards the size.

@@ -5,10 +5,10 @@ from functools import partial
 from pathlib import Path
 
 from ...app import Declared, Service, SettingsError
-from ...app.checks.host_settings import host_warnings
+from ...app.checks.whole_app import find_mistakes, setting_problems
 from ...app.configuration.names import name_settings, resolved_topology
 from ...app.infrastructure.checks import deployment_problems
-from ...app.infrastructure.guarantees import Severity, weaknesses
+from ...app.infrastructure.guarantees import weaknesses
 from ...idempotency import RetentionWindow
 from ..environment.services import Services
 from ..failed_messages.prediction import retention_of
@@ -33,10 +33,13 @@ def checks(services: Services, folder: Path | None = None) -> Iterator[Check]:
     for problem in deployment_problems(services.runtime.declarations):
         yield Check("the topology can be deployed", _NO_ROLE, partial(_raise, CheckFailed(problem)))
     for each in weaknesses(services.runtime):
-        verdict = CheckFailed if each.severity is Severity.MISTAKE else CheckWarning
-        yield Check(each.subject, _NO_ROLE, partial(_raise, verdict(each.detail)))
-    for warning in host_warnings(services.app or services.runtime.declarations, services.target.settings, folder):
-        yield Check("host settings", _NO_ROLE, partial(_raise, CheckWarning(warning)))
+        yield Check(each.subject, _NO_ROLE, partial(_raise, CheckWarning(each.detail)))
+
+    app = services.app or services.runtime.declarations
+    for mistake in find_mistakes(app, services.runtime, folder):
+        yield Check("declarations", _NO_ROLE, partial(_raise, CheckFailed(mistake)))
+    for problem in setting_problems(app, services.target.settings, folder):
+        yield Check("app settings", _NO_ROLE, partial(_raise, CheckFailed(problem)))
 
 
 async def _check_names(services: Services) -> None:
