@@ -13,7 +13,7 @@ from shared.app import Connections, DeclarationError, IdempotentApp, IdempotentB
 from shared.app.infrastructure.topology import Topology
 from shared.app.wiring.consumers import ConsumerFactory
 from shared.operations.errors import InvalidRequest
-from shared.operations.project.topology_file import plan_update
+from shared.operations.project.topology_file import mistakes_in
 from shared.testing import Harness
 
 from .bank import Deposit, deposit, triggers
@@ -138,7 +138,7 @@ def test_the_topology_command_also_finds_a_mistake_that_a_later_declaration_caus
     file.write_text('{"queues": {"deposits": {"defaultMessageTimeToLive": "P90D"}}}')
     app.register_functions(IdempotentBlueprint(topology=file))
     with pytest.raises(InvalidRequest, match="Raise retention="):
-        plan_update(app, tmp_path)
+        mistakes_in(app, tmp_path)
 
 
 @pytest.mark.parametrize("registry", [IdempotentApp, IdempotentBlueprint])

@@ -138,6 +138,8 @@ def test_an_entry_that_has_nothing_to_copy_is_named_once(declare):
 
 def test_a_setting_that_differs_is_named_and_stays(declare):
     declare('on_queue("a", identity="parcel"')
+    with editing("queues.a") as written:
+        written[WINDOW] = "PT10M"
     renamed = 'on_queue("b", renamed_from="a", identity="parcel"'
     assert "queue b has duplicate detection" in declare(renamed)
 

@@ -329,8 +329,12 @@ async def test_a_message_that_duplicate_detection_drops_is_listed_and_mentioned(
     assert ((await harness.get("accounts", "a", "balance"))["cents"], len(harness.published())) == (5, 2)
 
 
+LISTED = {"queues": {"in": {}}}
+"""A queue that the topology lists has duplicate detection, even if its consumer has `identity=`."""
+
+
 def invoice_app(decorator="on_queue", *names, topology=None, **options):
-    app, required_options = bank(strict=True, topology=Topology.from_json(topology or {}))
+    app, required_options = bank(strict=True, topology=Topology.from_json(topology or LISTED))
     getattr(app, decorator)("in", *names, **required_options, **{"identity": "invoice"} | options)(deposit)
     return app
 
@@ -346,7 +350,7 @@ NO_DETECTION = {"duplicateDetectionHistoryTimeWindow": None}
 
 @pytest.mark.parametrize(("invoice", "mentions"), [("i1", 0), ("i2", 1)], ids=["a copy", "another message"])
 async def test_a_message_that_overtakes_the_first_is_mentioned_only_if_it_is_no_copy(invoice, mentions, recwarn):
-    app, options = bank()
+    app, options = bank(topology=Topology.from_json(LISTED))
 
     @app.on_queue("in", **options, identity="invoice")
     async def read(message: dict, work):

@@ -2,8 +2,8 @@
 
 import pytest
 
-from shared.app import IdempotentApp, Topology
-from shared.idempotency import State
+from shared.app import DeclarationError, IdempotentApp, Topology
+from shared.idempotency import BodyField, State, SystemProperty
 from shared.idempotency.diagnostics.mistakes import warn_once
 from shared.operations.doctor import guarantees
 from shared.operations.doctor.checks import run_check
@@ -12,6 +12,7 @@ from shared.operations.environment.target import Target
 from shared.operations.project.key_changes import KEYS, compare_keys
 
 NO_DETECTION = {"duplicateDetectionHistoryTimeWindow": None}
+LISTED = {"queues": {"in": {}}}
 QUEUE, SUBSCRIPTION, HUB = ("on_queue", "in"), ("on_subscription", "in", "billing"), ("on_event_hub", "in")
 BY_INVOICE, LATEST = {"identity": "invoice"}, {"latest_state": True}
 PLACED, PAID = {"subject": "Placed", "identity": None}, {"subject": "Paid", **BY_INVOICE}
@@ -23,8 +24,8 @@ def forget_warnings():
 
 
 def app_with(source, *handlers, topology=None):
-    """Return a strict app that has one handler for each set of options."""
-    app = IdempotentApp(database="shop", topology=Topology.from_json(topology or {}), strict=True)
+    """Return an app that has one handler for each set of options."""
+    app = IdempotentApp(database="shop", topology=Topology.from_json(topology or {}))
     box = app.container("box", partition_key="/owner")
     decorator, *names = source
     for options in handlers:
@@ -63,7 +64,7 @@ async def doctor_notes(app):
 async def test_only_doctor_notes_a_consumer_that_ignores_the_ids_that_detection_compares(
     source, handlers, subject, caplog
 ):
-    app = app_with(source, *handlers)
+    app = app_with(source, *handlers, topology=LISTED)
     assert app.get_functions()
     assert logged(caplog) == []
     [note] = await doctor_notes(app)
@@ -72,7 +73,7 @@ async def test_only_doctor_notes_a_consumer_that_ignores_the_ids_that_detection_
 
 
 async def test_several_consumers_share_one_note():
-    app = app_with(QUEUE, BY_INVOICE)
+    app = app_with(QUEUE, BY_INVOICE, topology=LISTED)
     bills = app.container("bills", partition_key="/owner")
 
     @app.on_subscription("events", "billing", container=bills, partition="owner", **BY_INVOICE)
@@ -108,11 +109,58 @@ async def test_moving_to_a_new_entity_ends_the_note_and_keeps_the_keys(source, s
 
 
 @pytest.mark.parametrize(
-    ("subject", "starred"),
-    [("order.*", ["order.*"]), (["order.*", "Paid", "*"], ["order.*", "*"]), (["Placed", "Paid"], None)],
+    ("handlers", "topology", "has_detection"),
+    [
+        ([BY_INVOICE], {}, False),
+        ([LATEST], {}, False),
+        ([PLACED, PAID], {}, False),
+        ([{}], {}, True),
+        ([BY_INVOICE], LISTED, True),
+    ],
 )
+def test_a_new_queue_gets_no_detection_if_its_consumer_accepts_shared_ids(handlers, topology, has_detection):
+    queue = app_with(QUEUE, *handlers, topology=topology).declarations.topology.queue("in")
+
+    assert bool(queue.duplicate_detection_history_time_window) == has_detection
+    assert queue.retention().duration.days == 28
+
+
+async def test_doctor_has_no_finding_about_such_a_new_queue():
+    services = Services.of(app_with(QUEUE, BY_INVOICE), Target("none", {}))
+    assert list(guarantees.checks(services)) == []
+
+
+@pytest.mark.parametrize("selector", [None, BodyField("type")])
+@pytest.mark.parametrize("subject", ["order.*", ["Paid", "*"]])
 @pytest.mark.parametrize("source", [QUEUE, SUBSCRIPTION, HUB])
-def test_a_star_in_subject_is_one_warning_even_in_a_strict_app(source, subject, starred, caplog):
-    app = app_with(source, {"subject": subject, "ignore": ["audit.*"]}, {"subject": "Other"})
-    assert app.get_functions()
-    assert [f"{starred}, but * is not a wildcard" in each for each in logged(caplog)] == ([True] if starred else [])
+def test_a_star_in_subject_is_refused(source, subject, selector):
+    app = app_with(source, {"subject": subject}, {"subject": "Other", "subject_from": selector})
+    with pytest.raises(DeclarationError, match=r"\*'\], but \* is not a wildcard"):
+        app.get_functions()
+
+
+def test_a_function_of_the_app_may_return_a_star():
+    def shortened(delivery):
+        return f"{delivery.subject.partition('.')[0]}.*"
+
+    assert app_with(QUEUE, {"subject": "order.*"}, {"subject": "cart.*", "subject_from": shortened}).get_functions()
+
+
+@pytest.mark.parametrize("pattern", ["*", "audit.*"])
+def test_a_pattern_in_ignore_is_refused_if_the_rules_come_from_subject(pattern):
+    app = app_with(SUBSCRIPTION, {"subject": "Placed"}, {"subject": "Paid", "ignore": ["Noted", pattern]})
+    with pytest.raises(DeclarationError, match="acknowledged and lost"):
+        app.get_functions()
+
+
+@pytest.mark.parametrize(
+    ("source", "options"),
+    [
+        (SUBSCRIPTION, {"subject": "Paid", "ignore": ["Noted"]}),
+        (SUBSCRIPTION, {"subject": "Paid", "ignore": ["*"], "subject_from": SystemProperty("subject")}),
+        (SUBSCRIPTION, {"ignore": ["audit.*"]}),
+        (QUEUE, {"subject": "Paid", "ignore": ["*"]}),
+    ],
+)
+def test_ignore_is_accepted_with_exact_names_or_without_generated_rules(source, options):
+    assert app_with(source, options).get_functions()

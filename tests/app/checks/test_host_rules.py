@@ -14,7 +14,6 @@ from pydantic import BaseModel
 from shared import Occurrence
 from shared.app import DeclarationError, IdempotentApp, IdempotentBlueprint
 from shared.app.checks.routes_and_schedules import host_problems
-from shared.idempotency.diagnostics.mistakes import LikelyMistake
 from shared.transports import service_bus
 from shared.transports.settlement import SettlementConverter
 from shared.transports.timer import Every
@@ -52,7 +51,7 @@ def add_plain(app, name, trigger):
 
 
 def found(app, environment=None, folder=None):
-    return [(each.function, each.is_error) for each in host_problems(app, environment or {}, folder)]
+    return [each.function for each in host_problems(app, environment or {}, folder)]
 
 
 @pytest.mark.parametrize(
@@ -68,13 +67,12 @@ def found(app, environment=None, folder=None):
 )
 def test_a_refused_route_is_named_with_its_rule(route, rule):
     (problem,) = host_problems(with_route(route), {})
-    assert problem.is_error
     assert str(problem).startswith(f"suspect: The route {route!r} ")
     assert rule in str(problem)
 
 
 def test_every_kind_of_route_is_checked_before_and_after_indexing():
-    app = with_route("r/{request}")
+    app = with_route("r/{request}", IdempotentApp(database="bank", strict=False))
     app.on_webhook("admin/hook", container=container(app), partition=lambda _: "a", function_name="hook")(suspect)
     app.resource("admin/{id}", name="profile", container=container(app), model=Profile, writable=True)
     app.health("runtime")
@@ -99,7 +97,7 @@ def test_routes_conflict_if_their_text_and_a_method_are_equal(route, methods, co
     assert ["conflicts with that of plain" in str(each) for each in host_problems(app, {})] == [True] * conflicts
 
 
-@pytest.mark.parametrize(("http", "problems"), [({}, [("plain", True)]), ({"routePrefix": ""}, []), (None, [])])
+@pytest.mark.parametrize(("http", "problems"), [({}, ["plain"]), ({"routePrefix": ""}, []), (None, [])])
 def test_a_leading_slash_is_refused_only_below_a_known_prefix(tmp_path, http, problems):
     if http is not None:
         (tmp_path / "host.json").write_text(json.dumps({"extensions": {"http": http}}))
@@ -109,24 +107,23 @@ def test_a_leading_slash_is_refused_only_below_a_known_prefix(tmp_path, http, pr
 
 
 @pytest.mark.parametrize(
-    ("schedule", "is_error", "rule"),
+    ("schedule", "rule"),
     [
-        ("0 0 6 * * 7", True, "'7' is not a valid weekday. Use numbers from 0 to 6"),
-        ("00:90:00", True, "59 minutes"),
-        ("*/10 * * * * *", True, "every=Every"),
-        ("00:00:59", True, "every=Every"),
-        ("0 0 22-2 * * *", False, "as 2-22, because ranges do not wrap around. Write 22-23,0-2."),
-        ("0 0 0 * * Sat-Sun", False, "as 0-6"),
-        ("0 */90 * * * *", False, "the first value only"),
-        ("0 0 0 1 Ju *", False, "as June"),
-        ("24:00:00", False, "as 24 days"),
+        ("0 0 6 * * 7", "'7' is not a valid weekday. Use numbers from 0 to 6"),
+        ("00:90:00", "59 minutes"),
+        ("*/10 * * * * *", "every=Every"),
+        ("00:00:59", "every=Every"),
+        ("0 0 22-2 * * *", "as 2-22, because ranges do not wrap around. Write 22-23,0-2."),
+        ("0 0 0 * * Sat-Sun", "as 0-6"),
+        ("0 */90 * * * *", "the first value only"),
+        ("0 0 0 1 Ju *", "as June"),
+        ("24:00:00", "as 24 days"),
     ],
 )
-def test_a_refused_or_misread_schedule_is_named_with_its_rule(schedule, is_error, rule):
+def test_a_refused_or_misread_schedule_is_named_with_its_rule(schedule, rule):
     (problem,) = host_problems(with_timer(schedule), {})
-    assert (problem.function, problem.is_error) == ("tick", is_error)
+    assert problem.function == "tick"
     assert rule in problem.description
-    assert found(with_timer(schedule, strict=True)) == [("tick", True)]
 
 
 @pytest.mark.parametrize("schedule", ["0 6 * * *", "0 */60 * * * *", "*/10 * 9 * * *", "0 0 0 30 2 *", "1.00:00:00"])
@@ -138,7 +135,7 @@ def test_only_a_consumer_without_every_needs_a_monitor():
     app = with_timer("*/10 * * * * *", every=Every(timedelta(seconds=10)))
     for name, schedule in {"often": "* * * * * *", "never": "often", "rarely": "300", "always": "00:00:00"}.items():
         add_plain(app, name, app.timer_trigger("req", schedule))
-    assert found(app) == [("never", True), ("rarely", False), ("always", False)]
+    assert found(app) == ["never", "rarely", "always"]
 
 
 @pytest.mark.parametrize(
@@ -147,26 +144,33 @@ def test_only_a_consumer_without_every_needs_a_monitor():
         ({}, []),
         ({"Billing__Schedule": "0 0 6 * * 0"}, []),
         ({"Billing__Schedule": "@Microsoft.KeyVault(VaultName=v;SecretName=s)"}, []),
-        ({"BILLING__SCHEDULE": "0 0 6 * * 7"}, [("tick", True)]),
+        ({"BILLING__SCHEDULE": "0 0 6 * * 7"}, ["tick"]),
     ],
 )
 def test_a_schedule_in_an_app_setting_is_checked_once_it_is_known(environment, problems):
     assert found(with_timer("%Billing:Schedule%"), environment) == problems
 
 
-def test_the_worker_only_warns_unless_the_app_is_strict(caplog):
-    assert with_route("admin/warned").get_functions()[0].get_function_name() == "suspect"
-    assert "suspect: The route 'admin/warned'" in caplog.text
-    with pytest.raises(LikelyMistake, match="tick: The schedule '24:00:00'"):
-        with_timer("24:00:00", strict=True).get_functions()
+def test_the_worker_refuses_a_route_that_the_host_would_not_load():
+    with pytest.raises(DeclarationError, match="suspect: The route 'admin/refused'"):
+        with_route("admin/refused").get_functions()
+
+
+def test_a_wrong_schedule_in_an_app_setting_is_only_logged(monkeypatch, caplog):
+    monkeypatch.setenv("Nightly", "0 0 6 * * 7")
+    app = IdempotentApp()
+    add_plain(app, "nightly", app.timer_trigger("req", "%Nightly%"))
+
+    assert app.get_functions()
+    assert [each.levelname for each in caplog.records if "nightly: The schedule" in each.message] == ["ERROR"]
 
 
 def test_a_blueprint_on_a_plain_app_is_checked(caplog):
     app = func.FunctionApp()
-    app.register_functions(with_route("admin/blueprint", IdempotentBlueprint(database="bank")))
+    app.register_functions(with_route("admin/blueprint", IdempotentBlueprint(database="bank", strict=False)))
     assert "suspect: The route 'admin/blueprint'" in caplog.text
     add_plain(app, "plain", app.route("a/{x"))
-    assert found(app) == [("suspect", True), ("plain", True)]
+    assert found(app) == ["suspect", "plain"]
 
 
 def test_checking_leaves_a_plain_function_its_default_route_and_authorization():

@@ -1,4 +1,4 @@
-"""The host settings that break a guarantee, and the warning that an app logs for each when it starts."""
+"""The host settings that break a guarantee, and what each does to the app's start."""
 
 import json
 from datetime import timedelta
@@ -8,10 +8,10 @@ from pathlib import Path
 import azure.functions as func
 import pytest
 
-from shared.app import IdempotentApp, IdempotentBlueprint, Topology
-from shared.app.checks.host_settings import _log_once, host_warnings
+from shared.app import DeclarationError, IdempotentApp, IdempotentBlueprint, Topology
+from shared.app.checks.host_settings import unsafe_host_settings
 from shared.host_rules.unsafe_settings import RULES
-from shared.idempotency.diagnostics.mistakes import LikelyMistake
+from shared.idempotency.diagnostics.mistakes import warn_once
 from shared.transports.service_bus import LOCK_RENEWAL
 
 ROOT = Path(__file__).parents[3]
@@ -79,7 +79,7 @@ APPS = {
     "helper on batches": partial(helper, trigger="service_bus_queue_trigger", cardinality="many", **BUS_TRIGGER),
     "once beside plain functions": once_beside_plain_functions,
 }
-HUBS = {"hub", "once on a hub", "helper on a hub", "hidden helper on a hub"}
+HUBS = {"hub", "once on a hub", "helper on a hub"}
 LOCKS = {"queue", "subscription", "once on a queue", "once that completes", "helper on a queue"}
 UNSAFE = [
     (FREQUENCY, 2, HUBS),
@@ -114,7 +114,7 @@ def whole_app():
 @pytest.fixture
 def folder(tmp_path, monkeypatch):
     monkeypatch.setenv("FUNCTIONS_APPLICATION_DIRECTORY", str(tmp_path))
-    _log_once.cache_clear()
+    warn_once.cache_clear()
     return tmp_path
 
 
@@ -130,7 +130,7 @@ def write(folder, settings, **others):
 
 
 def named(app, folder, environment=None):
-    return [each.partition(" ")[0] for each in host_warnings(app, environment or {}, folder)]
+    return [each.partition(" ")[0] for each in unsafe_host_settings(app, environment or {}, folder)]
 
 
 @pytest.mark.parametrize(("name", "value", "affected"), UNSAFE)
@@ -177,37 +177,38 @@ def test_a_setting_that_the_host_ignores_is_not_reported(folder):
 @pytest.mark.parametrize("name", [OVERRIDE, OVERRIDE.upper(), OVERRIDE.lower().replace("__", ":")])
 def test_an_app_setting_overrides_the_file_in_both_directions(folder, name):
     write(folder, {FREQUENCY: 5})
-    assert host_warnings(app_with("hub"), {}, folder)[0].endswith("Set it to 1 in host.json.")
-    assert host_warnings(app_with("hub"), {name: "1"}, folder) == []
+    assert unsafe_host_settings(app_with("hub"), {}, folder)[0].endswith("Set it to 1 in host.json.")
+    assert unsafe_host_settings(app_with("hub"), {name: "1"}, folder) == []
     write(folder, {FREQUENCY: 1})
-    [warning] = host_warnings(app_with("hub"), {name: "3"}, folder)
+    [warning] = unsafe_host_settings(app_with("hub"), {name: "3"}, folder)
     assert warning.startswith(f"{FREQUENCY} is 3. ")
     assert warning.endswith(f"Set it to 1 in the app setting {name}.")
 
 
-def test_a_strict_app_starts_and_logs_one_warning_for_all_its_functions(folder, caplog):
+@pytest.mark.parametrize("override", [None, "1"])
+def test_an_unsafe_value_in_the_file_stops_the_app_whatever_its_settings(folder, monkeypatch, override):
     write(folder, {FREQUENCY: 5})
-    app = app_with("hub", "helper on a hub", strict=True)
-    app.get_functions()
-    app.get_functions()
-    [record] = [each for each in caplog.records if FREQUENCY in each.message]
-    assert (record.levelname, "those events are lost" in record.message) == ("WARNING", True)
+    if override:
+        monkeypatch.setenv(OVERRIDE, override)
+
+    with pytest.raises(DeclarationError, match=f"{FREQUENCY} is 5.* Set it to 1 in host.json"):
+        app_with("hub").get_functions()
 
 
-def test_the_blueprints_of_a_plain_app_share_one_warning(folder, caplog):
-    write(folder, {FREQUENCY: 5})
+def test_the_blueprints_of_a_plain_app_log_an_unsafe_app_setting_once(folder, monkeypatch, caplog):
+    write(folder, {FREQUENCY: 1})
+    monkeypatch.setenv(OVERRIDE, "5")
     app = func.FunctionApp()
     for hub in ("doors", "windows"):
         blueprint = IdempotentBlueprint(database="bank")
         consumer(blueprint, "on_event_hub", hub)
         app.register_functions(blueprint)
-    assert caplog.text.count(FREQUENCY) == 1
-    assert named(app, folder) == [FREQUENCY]
+    assert [each.levelname for each in caplog.records if f"{FREQUENCY} is 5" in each.message] == ["ERROR"]
 
 
 def test_an_app_without_host_json_still_sees_an_override(folder, monkeypatch, caplog):
     monkeypatch.setenv(OVERRIDE, "5")
-    assert app_with("hub", strict=True).get_functions()
+    assert app_with("hub").get_functions()
     assert caplog.text.count(f"{FREQUENCY} is 5") == 1
 
 
@@ -218,5 +219,5 @@ def test_an_app_without_host_json_still_sees_an_override(folder, monkeypatch, ca
 )
 def test_an_unreadable_host_json_stops_the_app_instead_of_hiding_its_settings(folder, content, cause):
     (folder / "host.json").write_bytes(content)
-    with pytest.raises(LikelyMistake, match=f"host.json.*{cause}"):
-        app_with("hub", strict=True).get_functions()
+    with pytest.raises(DeclarationError, match=f"host.json.*{cause}"):
+        app_with("hub").get_functions()

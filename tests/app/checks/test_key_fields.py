@@ -2,7 +2,6 @@
 
 import dataclasses
 import json
-import warnings
 from collections.abc import Sequence
 from datetime import date, datetime, time, timedelta
 from decimal import Decimal
@@ -174,12 +173,9 @@ class Unchecked:
         (Unchecked, {"parse": lambda _: Unchecked("o", "1.5")}),
     ],
 )
-async def test_a_field_that_the_app_converts_is_reported_and_keeps_working(message_type, options):
-    app = app_for(message_type, identity="value", strict=False, **options)
-    with pytest.warns(LikelyMistakeWarning, match="annotate the field with the resulting type"):
-        assert await Harness(app).send("q", {"owner": "o", "value": 1.5}) == Processed(["o", ["'1.5'"]])
-    with pytest.raises(DeclarationError, match="annotate the field with the resulting type"):
-        app_for(message_type, identity="value", **options)
+async def test_a_field_that_the_app_converts_is_accepted(message_type, options):
+    app = app_for(message_type, identity="value", **options)
+    assert await Harness(app).send("q", {"owner": "o", "value": 1.5}) == Processed(["o", ["'1.5'"]])
 
 
 def test_a_validator_does_not_excuse_an_integer_partition():
@@ -187,7 +183,7 @@ def test_a_validator_does_not_excuse_an_integer_partition():
         app_for(message_with(Annotated[int, AfterValidator(abs)]), partition="value", strict=False)
 
 
-async def test_a_secret_behind_a_property_is_reported(caplog):
+async def test_a_secret_behind_a_property_fails_its_message():
     class Login(BaseModel):
         owner: str
         token: SecretStr
@@ -197,9 +193,6 @@ async def test_a_secret_behind_a_property_is_reported(caplog):
             return str(self.token)
 
     body = {"owner": "o", "token": "hunter2"}
-    with pytest.warns(LikelyMistakeWarning, match="reads as asterisks"):
-        await Harness(app_for(Login, partition="key", strict=False)).send("q", body)
-    assert "'key' reads as asterisks" in caplog.text
     with pytest.raises(LikelyMistake, match="reads as asterisks"):
         await Harness(app_for(Login, partition="key")).send("q", body)
 
@@ -224,9 +217,9 @@ class AnnotatedDict(TypedDict):
 @pytest.mark.parametrize("message_type", [PydanticDataclass, AnnotatedDataclass, AnnotatedDict])
 async def test_a_generated_id_is_reported_but_works_if_it_is_sent(message_type):
     app = app_for(message_type, identity="value", strict=False)
-    harness = Harness(app)
     with pytest.warns(LikelyMistakeWarning, match="has a default factory"):
-        outcomes = [await harness.send("q", {"owner": "o", "value": GUID}) for _ in range(2)]
+        harness = Harness(app)
+    outcomes = [await harness.send("q", {"owner": "o", "value": GUID}) for _ in range(2)]
     assert [type(each) for each in outcomes] == [Processed, Duplicate]
     [report] = app.runtime.mistakes.reported
     assert "identity='value' has a default factory" in report
@@ -243,13 +236,6 @@ async def test_a_pydantic_v1_model_needs_a_parse_function():
         app_for(Old, strict=False)
     app = app_for(Old, parse=lambda delivery: Old.parse_raw(delivery.body))
     assert isinstance(await Harness(app).send("q", {"owner": "o"}), Processed)
-
-
-def test_a_pydantic_v1_model_inside_the_message_is_reported():
-    with warnings.catch_warnings(action="ignore"):
-        message_type = message_with(list[Old] | None)
-    [report] = app_for(message_type, strict=False).runtime.mistakes.reported
-    assert "Old is a pydantic.v1 model" in report
 
 
 @pytest.mark.parametrize("field", ["price", "label"])

@@ -1,11 +1,11 @@
-"""Tests the warning about a decorator above `@app.on_*`. It never fails a strict app."""
+"""Tests the refusal of a decorator above `@app.on_*`."""
 
 import sys
 from types import ModuleType
 
 import pytest
 
-from tests.support.logged_warnings import logged_warnings
+from shared.app import DeclarationError
 
 APP = """
 import functools
@@ -13,7 +13,7 @@ import typing
 
 from shared.app import IdempotentApp, IdempotentBlueprint
 
-app = IdempotentApp(database="bank", strict=True)
+app = IdempotentApp(database="bank")
 accounts = app.container("accounts", partition_key="/account")
 
 def queue(name, on=app, **options):
@@ -65,22 +65,19 @@ CORRECT = {
 }
 
 
-def warnings_of(lines, monkeypatch):
+def index(lines, monkeypatch):
     module = ModuleType("decorated_app")
     monkeypatch.setitem(sys.modules, module.__name__, module)
-    with logged_warnings() as warnings:
-        exec(APP + "\n".join(lines), vars(module))  # noqa: S102
-        module.app.get_functions()
-    return warnings
+    exec(APP + "\n".join(lines), vars(module))  # noqa: S102
+    return module.app.get_functions()
 
 
 @pytest.mark.parametrize("lines", WRONG.values(), ids=WRONG)
-def test_a_decorator_above_gets_one_warning(lines, monkeypatch):
-    (warning,) = warnings_of(lines, monkeypatch)
-    assert warning.startswith("pay: A decorator above @app.on_queue never runs")
-    assert "Move it below" in warning
+def test_a_decorator_above_is_refused(lines, monkeypatch):
+    with pytest.raises(DeclarationError, match=r"^pay: A decorator above @app.on_queue never runs.* Move it below"):
+        index(lines, monkeypatch)
 
 
 @pytest.mark.parametrize("lines", CORRECT.values(), ids=CORRECT)
-def test_a_correct_program_gets_no_warning(lines, monkeypatch):
-    assert warnings_of(lines, monkeypatch) == []
+def test_a_correct_program_is_accepted(lines, monkeypatch):
+    assert index(lines, monkeypatch)

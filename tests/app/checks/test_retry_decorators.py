@@ -1,14 +1,12 @@
-"""Tests the warning about a handler that has the decorator of a retry package."""
+"""Tests the refusal of a handler that has the decorator of a retry package."""
 
 from functools import partial
 from types import ModuleType
 
 import pytest
 
-from shared.app import IdempotentApp
+from shared.app import DeclarationError, IdempotentApp
 from shared.idempotency import State
-from shared.idempotency.diagnostics.mistakes import warn_once
-from tests.support.terminal import run_in
 
 DECORATOR = """
 import functools
@@ -23,22 +21,6 @@ def decorate(function):
 
     return functools.wraps(function)(awaiting if inspect.iscoroutinefunction(function) else calling)
 """
-APP = """
-import tenacity
-from shared.app import IdempotentApp
-
-app = IdempotentApp(database="bank", strict=True)
-accounts = app.container("accounts", partition_key="/account")
-
-@app.on_queue("deposits", container=accounts, partition="account")
-@tenacity.decorate
-async def deposit(message: dict, work): ...
-"""
-
-
-@pytest.fixture(autouse=True)
-def forget_warnings():
-    warn_once.cache_clear()
 
 
 def decorated(handler, *module_names):
@@ -50,8 +32,8 @@ def decorated(handler, *module_names):
     return handler
 
 
-def declare_strictly(handler, **options):
-    app = IdempotentApp(database="bank", strict=True)
+def declare(handler, **options):
+    app = IdempotentApp(database="bank")
     accounts = app.container("accounts", partition_key="/account")
     app.on_queue("deposits", container=accounts, partition="account", function_name="deposit", **options)(handler)
 
@@ -75,16 +57,14 @@ def def_handler(message: dict, work): ...
         (partial(decorated(async_handler, "tenacity")), "tenacity"),
     ],
 )
-def test_a_retry_decorator_causes_one_warning_even_in_a_strict_app(handler, package, caplog):
-    declare_strictly(handler)
-
-    [warning] = caplog.messages
-    assert warning.startswith(f"deposit: The decorator from {package} ")
+def test_a_retry_decorator_is_refused(handler, package):
+    with pytest.raises(DeclarationError, match=f"The decorator from {package} .* transient="):
+        declare(handler)
 
 
 @pytest.mark.parametrize("modules", [[], ["opentelemetry.util._decorator"], ["backoffice"], ["shop.backoff"]])
-def test_other_decorators_cause_no_warning(modules, caplog):
-    declare_strictly(decorated(async_handler, *modules))
+def test_other_decorators_are_accepted(modules, caplog):
+    declare(decorated(async_handler, *modules))
 
     assert caplog.messages == []
 
@@ -93,16 +73,6 @@ def test_a_latest_state_handler_may_retry_because_it_stages_nothing(caplog):
     def state(message: dict) -> State:
         return State({"id": "state"}, version=message["revision"])
 
-    declare_strictly(decorated(state, "tenacity"), latest_state=True)
+    declare(decorated(state, "tenacity"), latest_state=True)
 
     assert "tenacity" not in caplog.text
-
-
-def test_topology_logs_the_warning_and_succeeds(tmp_path, caplog):
-    (tmp_path / "tenacity.py").write_text(DECORATOR)
-    (tmp_path / "function_app.py").write_text(APP)
-
-    ran = run_in(tmp_path, "topology")
-
-    assert ran.code == 0
-    assert (ran.err + caplog.text).count("deposit: The decorator from tenacity") == 1

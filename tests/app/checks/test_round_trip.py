@@ -540,11 +540,11 @@ def with_resource(strict=False, **options):
 def test_the_model_that_a_put_stores_is_reported_at_import_to_each_runtime():
     for _ in range(2):
         (problem,) = Runtime(with_resource(writable=True), {}).mistakes.reported
-        assert problem.startswith("Voucher.pin")
+        assert problem.startswith("Resource 'voucher': Voucher.pin")
     with pytest.raises(DeclarationError, match=r"Resource 'voucher': Voucher\.pin"):
         with_resource(strict=True, writable=True).get_functions()
 
 
 @pytest.mark.parametrize("options", [{}, {"read": lambda name, body: {"id": name}}])
 def test_a_model_that_a_resource_only_shows_is_not_reported(options):
-    assert Runtime(with_resource(**options), {}).mistakes.reported == {}
+    assert Runtime(with_resource(**options), {}).mistakes.reported == []

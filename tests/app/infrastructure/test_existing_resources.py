@@ -9,7 +9,7 @@ import pytest
 from local.cosmos import Cosmos
 from shared.app import Connections, DeclarationError, IdempotentApp, Runtime
 from shared.app.infrastructure.checks import deployment_problems
-from shared.app.infrastructure.guarantees import Severity, weaknesses
+from shared.app.infrastructure.guarantees import weaknesses
 from shared.app.infrastructure.limits import UNLIMITED_TTL
 from shared.app.infrastructure.topology import Topology
 from shared.testing import Harness
@@ -19,8 +19,8 @@ UNLIMITED = {"defaultMessageTimeToLive": UNLIMITED_TTL}
 BY_SUBJECT = {"correlationFilter": {"label": "Placed"}}
 
 
-def app_on(topology, *, strict=True, publishes=(), **options):
-    app = IdempotentApp(database="shop", topology=Topology.from_json(topology), strict=strict)
+def app_on(topology, *, publishes=(), **options):
+    app = IdempotentApp(database="shop", topology=Topology.from_json(topology))
     box = app.container("box", partition_key="/owner")
     if publishes:
         options["publishes"] = [app.queue(name) for name in publishes]
@@ -36,7 +36,7 @@ def expiring(seconds):
 
 
 def found(app):
-    return {each.severity: f"{each.subject}: {each.detail}" for each in weaknesses(Runtime(app, {}))}
+    return "\n".join(f"{each.subject}: {each.detail}" for each in weaknesses(Runtime(app, {})))
 
 
 def test_a_description_survives_the_merge_with_the_code():
@@ -55,11 +55,10 @@ def test_a_description_survives_the_merge_with_the_code():
 
 
 @pytest.mark.parametrize("time_to_live", [UNLIMITED_TTL, "P36500D", "P20000D"])
-def test_a_time_to_live_that_no_marker_covers_gets_the_default_retention_and_a_warning(time_to_live):
+def test_a_time_to_live_that_no_marker_covers_gets_the_default_retention_and_a_finding(time_to_live):
     topology = {"queues": {"orders": {"defaultMessageTimeToLive": time_to_live}}}
-    assert "last 28 days, so a copy that is delivered later" in found(app_on(topology))[Severity.WARNING]
-    [(severity, text)] = found(app_on(topology, retention=timedelta(days=90))).items()
-    assert (severity, "last 90 days" in text) == (Severity.NOTE, True)
+    assert "last 28 days, so a copy that is delivered later" in found(app_on(topology))
+    assert "last 90 days" in found(app_on(topology, retention=timedelta(days=90)))
 
 
 def test_the_time_to_live_of_a_subscription_limits_that_of_its_topic():
@@ -68,36 +67,26 @@ def test_the_time_to_live_of_a_subscription_limits_that_of_its_topic():
     assert topic.retention("short").duration == timedelta(days=30 + 14 + 30)
 
 
-def test_missing_duplicate_detection_is_a_warning_only_where_another_receiver_gets_the_copies():
+def test_the_outboxs_copies_are_a_finding_only_where_another_receiver_gets_them():
     topology = {"queues": {"orders": NO_DETECTION, "mail": NO_DETECTION}}
-    assert found(app_on({}, publishes=["mail"])) == {}
-    assert found(app_on(topology, publishes=["orders"])).keys() == {Severity.NOTE}
-    assert found(app_on(topology, publishes=["mail"]))[Severity.WARNING].startswith("queue mail has no duplicate")
+    assert found(app_on({}, publishes=["mail"])) == ""
+    assert "outbox" not in found(app_on(topology, publishes=["orders"]))
+    assert "queue mail has no duplicate detection: The outbox" in found(app_on(topology, publishes=["mail"]))
 
 
 def test_a_default_ttl_must_not_expire_the_markers_in_entities():
     window = 28 * 86_400
-    assert found(app_on(expiring(60))) == found(app_on(expiring(window), entity_id="id")) == {}
-    assert "Remove entity_id=" in found(app_on(expiring(window - 1), entity_id="id"))[Severity.MISTAKE]
+    assert app_on(expiring(60)).get_functions()
+    assert app_on(expiring(window), entity_id="id").get_functions()
+    with pytest.raises(DeclarationError, match="Remove entity_id="):
+        app_on(expiring(window - 1), entity_id="id").get_functions()
 
 
-def test_a_strict_app_starts_with_a_weaker_guarantee_and_logs_it(caplog):
-    topology = {"queues": {"orders": NO_DETECTION | UNLIMITED}}
+def test_the_worker_does_not_repeat_what_doctor_reports(caplog):
+    topology = {"queues": {"orders": NO_DETECTION | UNLIMITED}, "eventHubs": {"h": {"partitionCount": 34}}}
     with caplog.at_level(logging.WARNING):
         assert app_on(topology, name="backlog").get_functions()
-    [warning] = [each.getMessage() for each in caplog.records if each.name.startswith("idempotency")]
-    assert "unlimited time to live" in warning
-
-
-@pytest.mark.parametrize(
-    ("topology", "rule"),
-    [(expiring(61), "Remove entity_id="), ({"eventHubs": {"h": {"partitionCount": 34}}}, "not 34")],
-)
-def test_a_mistake_stops_only_a_strict_app(topology, rule, caplog):
-    assert app_on(topology, strict=False, entity_id="id").get_functions()
-    assert rule in caplog.text
-    with pytest.raises(DeclarationError, match=rule):
-        app_on(topology, entity_id="id").get_functions()
+    assert [each.getMessage() for each in caplog.records if each.name.startswith("idempotency")] == []
 
 
 @pytest.mark.parametrize(

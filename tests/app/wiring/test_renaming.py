@@ -40,7 +40,7 @@ async def test_the_key_of_an_earlier_release_is_found_too():
 
 
 async def test_versions_continue():
-    releases, versions = Releases(), Versions(lambda delivery: delivery.message_id, strict=True)
+    releases, versions = Releases(), Versions(lambda delivery: delivery.message_id, entity=lambda _: "", strict=True)
     old = releases.deploy("queue", "old", versions=versions)
     for version in "123":
         await deliver(old, "old", id=version)
@@ -121,8 +121,9 @@ def test_publishing_to_the_earlier_queue_is_reported():
     async def handle(message: dict, work): ...
 
     app.on_queue("approvals", function_name="approve", publishes=[app.queue("payouts")], **options)(handle)
+    app.on_queue("payouts-v2", renamed_from="payouts", **options)(handle)
     with pytest.raises(DeclarationError, match="still publishes to queue 'payouts'"):
-        app.on_queue("payouts-v2", renamed_from="payouts", **options)(handle)
+        app.get_functions()
 
 
 def test_a_half_renamed_parameter_is_explained():

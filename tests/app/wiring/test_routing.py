@@ -38,7 +38,6 @@ from shared.idempotency import (
     UnitOfWork,
     Versions,
 )
-from shared.idempotency.diagnostics.mistakes import warn_once
 from shared.idempotency.identity.identification import partition_of
 from shared.idempotency.routing import Routing
 from shared.operations.errors import InvalidRequest
@@ -53,7 +52,7 @@ from shared.operations.replay.lines import LineReader
 from shared.operations.replay.replay import Replay
 from shared.stores.memory import MemoryStore
 from shared.telemetry.ends import End, end_in
-from shared.testing import Harness, LikelyMistakeWarning, Message, verify
+from shared.testing import Harness, Message, verify
 from tests.support.faulty_store import FaultyStore
 
 
@@ -368,33 +367,6 @@ async def test_an_invalid_field_stops_the_session_of_a_consumer_without_types():
     assert [getattr(each, "reason", None) for each in outcomes] == [Reason.MALFORMED, Reason.BLOCKED]
 
 
-@pytest.mark.parametrize(
-    ("first", "second", "warning"),
-    [
-        ({"versions": Versions("cents", entity="order")}, {"versions": Versions("cents", entity="cart")}, "counter"),
-        ({"versions": Versions("cents", entity="order")}, {"versions": Versions("cents", entity="order")}, None),
-        ({"versions": Versions("cents", entity="order")}, {"versions": Versions("cents", entity="account")}, None),
-        ({"versions": Versions("cents", entity="order")}, {"versions": Versions("cents", entity=repr)}, None),
-        ({"versions": Versions("cents", entity="order", strict=True)}, {"ignore": ["Noted"]}, "ignored"),
-        ({"versions": Versions("cents", entity="order", strict=True)}, {}, None),
-        ({"versions": Versions("cents", entity="order")}, {"ignore": ["Noted"]}, None),
-    ],
-)
-def test_versions_that_may_drop_or_stall_messages_cause_one_warning_even_in_a_strict_app(
-    first, second, warning, caplog
-):
-    async def one(message: dict, work): ...
-
-    async def other(message: dict, work): ...
-
-    warn_once.cache_clear()
-    for _ in range(2):
-        declare(declare(new_app(), one, subject="A", **first), other, subject="B", **second).get_functions()
-
-    logged = [each.message for each in caplog.records if "version" in each.message]
-    assert [warning in each for each in logged] == ([True] if warning else [])
-
-
 async def test_each_handler_has_its_own_effects_destinations_and_thread():
     app = new_app()
     receipts = app.queue("receipts")
@@ -481,10 +453,6 @@ def test_an_identity_on_only_some_handlers_is_reported(on):
     problem = "withdrawn declares identity=, but deposited.* identity=None"
     with pytest.raises(ValueError, match=problem):
         ledger(on, identity="cents").get_functions()
-
-    lenient = ledger(on, new_app(strict=False), identity="cents")
-    lenient.get_functions()
-    assert ["identity=None" in each for each in lenient.runtime.mistakes.reported] == [True]
 
 
 @pytest.mark.parametrize("on", ["queue", "webhook"])
@@ -615,7 +583,6 @@ def test_each_subject_gets_a_rule_with_an_ordinary_name():
     ("labels", "selector", "problem"),
     [
         (["Other"], None, "has other rules"),
-        (["Fee", "Other"], None, "which no handler takes"),
         (["Fee"], SystemProperty("subject"), "do not deliver"),
     ],
 )
@@ -626,26 +593,16 @@ def test_rules_that_disagree_with_the_handlers_fail_a_strict_app(labels, selecto
         Harness(app)
 
 
-def test_a_delivered_type_needs_a_handler_if_versions_are_strict():
-    versions = Versions(lambda _: 1, entity=lambda _: "ledger", strict=True)
-    app = ledger("subscription", new_app(topology=rules("Fee", "Other")), both={"versions": versions})
-
-    with pytest.raises(ValueError, match="Add a handler with the same versions="):
-        Harness(app)
-
-
-def test_a_setting_that_disables_a_handler_by_its_own_name_is_reported(monkeypatch):
+def test_a_setting_that_disables_a_handler_by_its_own_name_is_logged(monkeypatch, caplog):
     monkeypatch.setenv("AzureWebJobs.withdrawn.Disabled", "true")
 
     assert [each.get_function_name() for each in ledger(function_name="withdrawn").get_functions()] == [
         "withdrawn",
         "purge_copies",
     ]
-    with pytest.raises(ValueError, match="has no effect"):
-        ledger().get_functions()
-    lenient = ledger(app=new_app(strict=False))
-    lenient.get_functions()
-    assert ["has no effect" in each for each in lenient.runtime.mistakes.reported] == [True]
+    assert "has no effect" not in caplog.text
+    assert ledger().get_functions()
+    assert [each.levelname for each in caplog.records if "has no effect" in each.message] == ["ERROR"]
 
 
 async def test_handlers_on_blueprints_join_only_under_a_common_parent():
@@ -730,7 +687,7 @@ def test_an_ambiguous_union_is_reported(union):
 
 @pytest.mark.parametrize("union", [In | Out, Deposited | Transfer, Annotated[In | Tagged, Field(discriminator="kind")]])
 def test_a_distinguishable_union_is_not_reported(union):
-    assert Runtime(taking(union), {}).mistakes.reported == {}
+    assert Runtime(taking(union), {}).mistakes.reported == []
 
 
 @pytest.mark.parametrize("on", ["queue", "subscription", "webhook"])
@@ -781,21 +738,6 @@ async def test_the_harness_refuses_a_request_that_matches_two_routes():
     assert (await harness.request("POST", "accounts/a", BODY)).status_code == 200
     with pytest.raises(LookupError, match="first match"):
         await harness.request("POST", "accounts/fees", BODY)
-
-
-async def test_an_app_that_is_not_strict_gets_a_warning_and_the_more_specific_route():
-    app = IdempotentApp(database="bank")
-    accounts = app.container("accounts", partition_key="/account")
-
-    for name, route in {"any": "accounts/{id}", "fees": "accounts/fees"}.items():
-
-        @app.on_http(route, container=accounts, partition="account", function_name=name)
-        async def handler(message: dict, work, name=name):
-            return name
-
-    with pytest.warns(LikelyMistakeWarning, match="first match"):
-        response = await Harness(app).request("POST", "accounts/fees", BODY)
-    assert response.body == b'"fees"'
 
 
 def test_a_further_handler_of_a_source_does_not_rebuild_the_others(monkeypatch):

@@ -120,19 +120,6 @@ async def test_a_handler_never_searches_for_its_app(app, url, required_options, 
     assert (outcome.result, search.call_count) == (["fake", [], None], 0)
 
 
-async def test_an_async_factory_gets_its_remedy_and_can_still_be_awaited(caplog):
-    app = IdempotentApp(strict=True)
-
-    async def connect():
-        return "client"
-
-    client = app.dependency(connect)
-    await start(app)
-    assert await client.value == "client"
-    assert "connect of app.dependency is async" in caplog.text
-    assert "without `async`" in caplog.text
-
-
 COMMAND = """
 from idempotent_consumers.app import IdempotentApp
 

@@ -17,13 +17,14 @@ from pydantic import BaseModel
 
 from local.cosmos import Cosmos
 from local.service_bus import ServiceBus
-from shared import Delivery, Duplicate, Effect, Processed, Reason, Stale, State, TransientFailure
+from shared import Delivery, Duplicate, Effect, Processed, Reason, Stale, State, TransientFailure, Versions
 from shared.app import Adapters, Connections, IdempotentApp, Runtime, openapi_document
 from shared.stores.memory import MemoryStore
-from shared.testing import Harness, LikelyMistakeWarning
+from shared.testing import Harness
 
 from ..bank import BODY, Balance, Deposit, deposit
 
+BY_ACCOUNT = Versions("revision", entity="account_id")
 MEMORY = Adapters(store=lambda container: MemoryStore(partition_property=container.partition_property))
 
 
@@ -103,7 +104,7 @@ async def test_each_body_is_parsed_once_and_then_released(app, required_options,
         def model_post_init(self, context):
             parsed.append(weakref.ref(self))
 
-    @app.on_event_hub("h", name="q", entity_id="account_id", versions="revision", **required_options)
+    @app.on_event_hub("h", name="q", entity_id="account_id", versions=BY_ACCOUNT, **required_options)
     async def create(message: Counted, work):
         work.create({"id": message.account_id})
 
@@ -195,7 +196,7 @@ async def test_the_partition_can_come_from_a_nested_field(app, required_options,
 
 
 async def test_versions_and_latest_state_drop_older_messages(app, required_options):
-    app.on_queue("versioned", versions="revision", **required_options)(deposit)
+    app.on_queue("versioned", versions=BY_ACCOUNT, **required_options)(deposit)
 
     @app.on_queue("states", latest_state=True, **required_options)
     def state(message: Deposit) -> State:
@@ -203,8 +204,7 @@ async def test_versions_and_latest_state_drop_older_messages(app, required_optio
 
     harness = Harness(app)
     bodies = [BODY | {"revision": n} for n in (2, 1)]
-    with pytest.warns(LikelyMistakeWarning, match="one counter for the whole partition"):
-        assert [type(await harness.send("versioned", each)) for each in bodies] == [Processed, Stale]
+    assert [type(await harness.send("versioned", each)) for each in bodies] == [Processed, Stale]
     assert [type(await harness.send("states", each)) for each in bodies] == [Processed, Stale]
     assert (await harness.get("accounts", "a", "state"))["amount"] == "0.10"
 

@@ -118,7 +118,7 @@ def test_a_selector(app, place, selector, text):
         ({"fingerprint": Ignore("revision", "payer.code")}, {"fingerprint": "Ignore(payer.code, revision)"}),
         ({"fingerprint": Include("revision")}, {"fingerprint": "Include(revision)"}),
         ({"meaning": clean}, {"meaning": "function <clean>"}),
-        ({"versions": "revision"}, {"versions": "field revision: int"}),
+        ({"versions": Versions("revision", entity="account")}, {"versions": "field revision: int"}),
         (
             {"versions": Versions(of="revision", entity="reference")},
             {"versions": "field revision: int", "versions entity": "field reference: UUID"},

@@ -32,7 +32,7 @@ _ERRORS = {
 
 def declare(scenario, fault_of):
     """Return the app. Each run of a handler calls `fault_of` with its message's name."""
-    app = IdempotentApp(database="shop", strict=True)
+    app = IdempotentApp(database="shop")
     orders = app.container("orders", partition_key="/tenant")
     blocklist = app.dependency(lambda: orders.store)
 

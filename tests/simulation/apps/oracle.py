@@ -36,13 +36,6 @@ def _judged_separately(scenario, batch):
     return {*batch} if scenario.trigger == "hub" else batch
 
 
-def check_warnings(scenario, warnings):
-    is_partly_strict = {"plain", "strict"} <= {handler.versions for handler in scenario.handlers}
-    about_versions = [warning for warning in warnings if "the same versions=" in warning]
-    if len(about_versions) != is_partly_strict:
-        raise Violation(f"The handlers' versions caused these warnings: {about_versions}")
-
-
 def check_endings(scenario, applied, set_aside, rejections):
     """Return how each message ended, by its name. `applied` has the names in each entity's document."""
     endings = {}

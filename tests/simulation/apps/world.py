@@ -21,13 +21,11 @@ class World:
 
     async def run(self):
         self._now = asyncio.get_running_loop().time  # A handler's thread has no running loop.
-        with logged_warnings() as warnings:
+        with logged_warnings():
             on_new_worker = await self._run_after(None)
             for handler in self.scenario.handlers:
                 if (result := await self._run_after(handler)) != on_new_worker:
                     raise Violation(f"A worker's history changed the result from {on_new_worker} to {result}.")
-
-        oracle.check_warnings(self.scenario, warnings)
 
     async def _run_after(self, first_handler):
         """Send the batches to a worker that has run only this handler, and return what became of each message."""

@@ -1,40 +1,22 @@
 """Tests that `verify` mentions what the library reports, and keeps its own reports short."""
 
 import warnings
-from contextlib import suppress
 from unittest.mock import Mock, call
 
-from idempotent_consumers import Effect, LikelyMistake
+from idempotent_consumers import Effect
 from idempotent_consumers.testing import LikelyMistakeWarning, verify
-
-from shared.idempotency.diagnostics.mistakes import current_mistakes
 
 from ..apps import TWO, add, bank, deposit, failure, queue_app, real_call
 
 
 async def test_a_report_is_shown_every_time_and_never_raised():
-    app = queue_app(deposit, versions="cents")
+    app, required_options = bank(strict=False)
+    app.on_queue("in", **required_options, versions="cents")(deposit)
     for action in ("default", "error"):
         with warnings.catch_warnings(record=True, action=action) as shown:
             result = await verify(app, TWO[:1], schedules=0)
         assert [(each.category, str(each.message)) for each in shown] == [(LikelyMistakeWarning, *result.warnings)]
         assert "whole partition" in result.warnings[0]
-
-
-async def test_a_failure_mentions_the_reports_too():
-    assert "Also noticed: " in await failure(queue_app(deposit, versions="cents"), TWO, invariant=lambda run: False)
-
-
-async def test_a_report_in_one_schedule_fails_a_strict_app_even_if_the_handler_catches_it():
-    app, required_options = bank(strict=True)
-
-    @app.on_queue("in", **required_options)
-    async def handler(message: dict, work):
-        if await deposit(message, work) == 7:
-            with suppress(LikelyMistake):
-                current_mistakes().report("B came first.")
-
-    assert (await failure(app, TWO)).startswith("The app makes a likely mistake.\n  B came first.")
 
 
 async def test_a_wait_for_a_claim_takes_one_line():

@@ -1,0 +1,175 @@
+"""Tests the refusal of declarations whose version counters would drop messages, or let old ones overwrite new ones."""
+
+import json
+from dataclasses import dataclass, replace
+
+import pytest
+from pydantic import BaseModel
+
+from shared.app import Adapters, DeclarationError, IdempotentApp, Runtime
+from shared.idempotency import Processed, Stale, Versions
+from shared.stores.memory import MemoryStore
+from tests.support.counter import delivery
+
+PLAIN = Versions("version", entity="order")
+STRICT = Versions("version", entity="order", strict=True)
+
+
+def shop():
+    app = IdempotentApp(database="shop")
+    return app, {"container": app.container("orders", partition_key="/tenant"), "partition": "tenant"}
+
+
+async def handle(message: dict, work): ...
+
+
+def refusal_of(app):
+    try:
+        app.get_functions()
+    except DeclarationError as error:
+        return str(error)
+    return None
+
+
+def order_of(delivery):
+    return json.loads(delivery.body)["order"]
+
+
+def queue(name, **options):
+    return "on_queue", (name,), options
+
+
+def subscription(name, **options):
+    return "on_subscription", ("events", name), options
+
+
+BY_ID = Versions("version", entity="id")
+CONSUMER_CASES = {
+    "two queues": (queue("updated"), queue("cancelled"), True),
+    "a queue and a hub": (queue("updated"), ("on_event_hub", ("changes",), {}), True),
+    "two types of a topic": (subscription("a", subject="Updated"), subscription("b", subject="Cancelled"), True),
+    "the partition's own id": (*(queue(name, versions=BY_ID, partition="id") for name in "ab"), True),
+    "each sees every version": (subscription("a"), subscription("b"), False),
+    "two handlers of a queue": (queue("a", subject="Updated"), queue("a", subject="Cancelled"), False),
+    "other entities": (queue("a"), queue("b", versions=Versions("version", entity="customer")), False),
+    "a function states the intent": (queue("a"), queue("b", versions=Versions("version", entity=order_of)), False),
+    "both have that function": (*(queue(name, versions=Versions("version", entity=order_of)) for name in "ab"), False),
+    "ids of unknown kinds": (queue("a", versions=BY_ID), queue("b", versions=BY_ID), False),
+    "other containers": (queue("a"), queue("b", container="invoices"), False),
+    "one without versions": (queue("a"), queue("b", versions=None), False),
+    "a renamed queue": (queue("a", renamed_from="old"), queue("b", versions=None), False),
+}
+
+
+@pytest.mark.parametrize(("first", "second", "is_refused"), CONSUMER_CASES.values(), ids=CONSUMER_CASES)
+def test_consumers_that_count_one_entity_separately_are_refused(first, second, is_refused):
+    app, common = shop()
+    for decorator, source, options in (first, second):
+        container = app.container(options.get("container", "orders"), partition_key="/tenant")
+        own = {"container": container, "function_name": "_".join(source)}
+        getattr(app, decorator)(*source, **common | {"versions": PLAIN} | options | own)(handle)
+
+    assert ("their own version counters" in (refusal_of(app) or "")) == is_refused
+
+
+class Note(BaseModel):
+    tenant: str
+    order: str
+
+
+class Change(Note):
+    version: int
+
+
+class CustomerChange(BaseModel):
+    tenant: str
+    version: int
+
+
+@dataclass
+class Unresolvable:
+    order: "Undefined"  # noqa: F821
+    version: int
+
+
+def handler(versions=None, model=dict, **options):
+    return model, options | ({"versions": versions} if versions else {})
+
+
+def declare_handlers(handlers):
+    """Return an app whose handlers share a queue, and are named `first`, `second` and `third`."""
+    app, common = shop()
+    for name, (model, options) in zip(("first", "second", "third"), handlers, strict=False):
+
+        async def apply(message: model, work): ...
+
+        apply.__name__ = name
+        app.on_queue("events", subject=name, **common | options)(apply)
+    return app
+
+
+def tenant_of(delivery):
+    return delivery.session_id
+
+
+NOT_STRICT = "second lacks strict=True, but shares the version counters of first"
+NOT_VERSIONED = "second has no versions=, but its message has the version and the entity that first checks"
+HANDLER_CASES = {
+    "strict and plain": ([handler(STRICT), handler(PLAIN)], NOT_STRICT),
+    "plain and strict": ([handler(PLAIN), handler(STRICT)], "first lacks strict=True"),
+    "a time beside a number": ([handler(STRICT), handler(Versions("changed_at", entity="order"))], NOT_STRICT),
+    "strict and none": ([handler(STRICT), handler(model=Change)], NOT_VERSIONED),
+    "plain and none": ([handler(PLAIN), handler(model=Change)], NOT_VERSIONED),
+    "a third handler disagrees too": ([handler(STRICT), handler(PLAIN), handler(model=Change)], NOT_STRICT),
+    "a third handler is stricter": ([handler(PLAIN), handler(model=Change), handler(STRICT)], NOT_VERSIONED),
+    "all strict": ([handler(STRICT, Change), handler(STRICT, Change)], None),
+    "all plain": ([handler(PLAIN, Change), handler(PLAIN, Change)], None),
+    "none has versions": ([handler(model=Change), handler(model=Change)], None),
+    "another entity": ([handler(STRICT), handler(Versions("version", entity="customer"))], "entities customer, order"),
+    "the partition and an entity in it": ([handler(STRICT), handler(Versions("version", entity="tenant"))], None),
+    "versions=None states the intent": ([handler(STRICT), (Change, {"versions": None})], None),
+    "a function states the intent": ([handler(STRICT), handler(Versions("version", entity=order_of))], None),
+    "numbered orders and timed customers in partitions of their own": (
+        [
+            handler(Versions("revision", entity="id", strict=True), partition="order_key"),
+            handler(Versions("changed_at", entity="id"), partition="customer_key"),
+        ],
+        None,
+    ),
+    "the same fields in other partitions": ([handler(STRICT), handler(model=Change, partition="order")], None),
+    "a type without a version": ([handler(STRICT), handler(model=Note)], None),
+    "a type without the entity": ([handler(STRICT), handler(model=CustomerChange)], None),
+    "a type with unknown fields": ([handler(STRICT), handler()], None),
+    "a version from a function": ([handler(Versions(len, entity="order")), handler(model=Change)], None),
+    "annotations that cannot be evaluated": (
+        [handler(STRICT, partition=tenant_of), handler(model=Unresolvable, partition=tenant_of, parse=repr)],
+        None,
+    ),
+}
+
+
+@pytest.mark.parametrize(("handlers", "cause"), HANDLER_CASES.values(), ids=HANDLER_CASES)
+def test_handlers_that_disagree_about_an_entitys_versions_are_refused(handlers, cause):
+    refusal = refusal_of(declare_handlers(handlers))
+    assert cause in refusal if cause else refusal is None
+
+
+@pytest.mark.parametrize(
+    ("field", "function", "advice"),
+    [("order", order_of, "a function that returns the same id"), ("tenant", lambda _: "", 'entity=lambda _: ""')],
+)
+async def test_the_advised_function_is_accepted_and_keeps_the_stored_counters(field, function, advice):
+    first = handler(Versions("version", entity=field, strict=True))
+    before = declare_handlers([first, handler(Versions("version", entity=field))])
+    after = declare_handlers([first, handler(Versions("version", entity=function))])
+    assert advice in refusal_of(before)
+    assert refusal_of(after) is None
+
+    store = MemoryStore("/tenant")
+    outcomes = []
+    for app, version in ((before, 5), (after, 3)):
+        consumer = Runtime(app, {}, Adapters(store=lambda _: store)).consumers["events"].consumer
+        message = delivery({"tenant": "acme", "order": "o1", "version": version}, message_id=f"m{version}")
+        outcomes.append(await consumer.consume(replace(message, subject="second")))
+
+    assert list(map(type, outcomes)) == [Processed, Stale]
