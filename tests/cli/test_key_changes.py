@@ -52,7 +52,10 @@ def header(name):
 @app.on_queue("payments", container=accounts, partition="payer.account", identity="ref", fingerprint=Ignore("at"))
 async def pay(message: Payment, work): ...
 
-@app.on_subscription("orders", "ledger", container=accounts, partition="place", entity_id="order", versions="revision")
+@app.on_subscription(
+    "orders", "ledger", container=accounts, partition="place", entity_id="order",
+    versions=Versions("revision", entity="place"),
+)
 async def book(message: Payment, work): ...
 
 @app.on_event_hub("rates", container=accounts, partition=lambda d: d.partition_key, meaning=lambda d: [d.subject])
@@ -116,7 +119,7 @@ CHANGES = [
     (("account: str", "account: str\n    model_config = ConfigDict(str_to_lower=True)"), ["pay: partition"]),
     ((', identity="ref"', ""), ["pay: identity"]),
     (('Ignore("at")', 'Ignore("time")'), ["pay: fingerprint"]),
-    (('versions="revision"', 'versions=Versions("revision", entity="ref")'), ["book: versions entity"]),
+    (('entity="place"', 'entity="ref"'), ["book: versions entity"]),
     (("[:2]", "[:3]"), ["book: partition"]),
     (("order: str", "order: Annotated[str, AfterValidator(lambda v: v[1:])]"), ["book: partition", "book: entity_id"]),
     (("d.partition_key", "d.session_id"), ["rate: partition"]),
@@ -162,7 +165,7 @@ def test_a_changed_key_fails_the_check(cli, edits, expected):
 
 @pytest.mark.parametrize("strict", [False, True])
 def test_old_digests_pass_the_check_and_are_rewritten_without_asking(cli, strict):
-    edit('database="bank"', f'database="bank", strict={strict}', ', versions="revision"', "")
+    edit('database="bank"', f'database="bank", strict={strict}')
     cli("topology", "--accept-keys")
     current = FILE.read_bytes()
     record_old_digests()
@@ -204,7 +207,6 @@ HARMLESS = [
     ),
     ("lambda d: d.partition_key", "key", "def clean", "def key(event):\n    return event.partition_key\ndef clean"),
     ("async def pay(message: Payment, work): ...", "async def debit(message: Payment, work):\n    return 1"),
-    ('versions="revision"', 'versions=Versions("revision", entity="place")'),
     ("0 0 * * * *", "0 30 * * * *"),
     (*NEW_PARAMETER, 'name="transfer"', 'name="transfer", renamed_from="accounts/{account}/payments"'),
 ]
@@ -271,7 +273,7 @@ def test_the_check_fails_until_the_keys_are_recorded(cli, strict):
     content = json.loads(FILE.read_text())
     del content["deployment"]["keys"]
     FILE.write_text(json.dumps(content))
-    edit('database="bank"', f'database="bank", strict={strict}', ', versions="revision"', "")
+    edit('database="bank"', f'database="bank", strict={strict}')
     assert [cli("topology", *options)[0] for options in (["--check"], [], ["--check"])] == [1, 0, 0]
 
 

@@ -152,7 +152,7 @@ def test_a_host_json_that_cannot_be_read_stops_the_deployment_with_its_line(cli)
     code, result = cli("topology", "--predeploy")
     [problem] = result["problems"]
     assert code == 1
-    assert re.search("host.json: Expecting ',' .* line 4 column 1", problem["description"])
+    assert re.search("host.json: Expecting ',' .* line 4 column 1", problem)
 
 
 @pytest.mark.parametrize("name", ["requirements.txt", "constraints.txt", "topology.json"])

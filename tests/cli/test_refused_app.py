@@ -59,7 +59,7 @@ def services_for(folder, source, settings):
 
 async def failed_checks(services, folder):
     lines = [str(await run_check(services, check)) for check in guarantees.checks(services, folder)]
-    return [line for line in lines if line.startswith("FAIL")]
+    return [line for line in lines if line.startswith("BAD")]
 
 
 def plan_for_dev(folder, source, settings):

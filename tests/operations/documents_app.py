@@ -42,7 +42,9 @@ async def remove(order: Order, work: UnitOfWork) -> None:
 
 for name, publishes in (("customers", [mail]), ("accounts", [])):
     options = {"container": CONTAINERS[name], "partition": "customer"}
-    app.on_queue(name, function_name=name, versions=Versions("version"), publishes=publishes, **options)(add)
+    app.on_queue(
+        name, function_name=name, versions=Versions("version", entity="customer"), publishes=publishes, **options
+    )(add)
     app.on_queue(f"create-{name}", function_name=f"create-{name}", entity_id="customer", **options)(create)
     app.on_queue(f"remove-{name}", function_name=f"remove-{name}", **options)(remove)
 

@@ -159,6 +159,7 @@ def _options(model, trip):
         "fingerprint": {"fingerprint": reader("fingerprint", lambda _: b"{}")},
         "meaning": {"meaning": reader("meaning", lambda _: ["step"])},
         "entity_id": {"entity_id": reader("entity_id", lambda fields: f"step-{fields['n']}")},
+        "versions": {"versions": Versions(reader("versions", lambda fields: fields["n"]), entity=lambda _: "")},
         "Versions.of": {"versions": Versions(reader("Versions.of", lambda fields: fields["n"]), entity=lambda _: "e")},
         "Versions.entity": {
             "versions": Versions(lambda _: 1, entity=reader("Versions.entity", lambda fields: str(fields["n"])))

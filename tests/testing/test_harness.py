@@ -334,7 +334,8 @@ LISTED = {"queues": {"in": {}}}
 
 
 def invoice_app(decorator="on_queue", *names, topology=None, **options):
-    app, required_options = bank(strict=True, topology=Topology.from_json(topology or LISTED))
+    topology = topology or (LISTED if decorator == "on_queue" else {})
+    app, required_options = bank(strict=True, topology=Topology.from_json(topology))
     getattr(app, decorator)("in", *names, **required_options, **{"identity": "invoice"} | options)(deposit)
     return app
 

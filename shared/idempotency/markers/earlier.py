@@ -8,7 +8,7 @@ from collections.abc import Mapping
 from datetime import datetime, timedelta
 from typing import Any
 
-from ..diagnostics.mistakes import current_mistakes
+from ..diagnostics.mistakes import LikelyMistake
 from ..storage.store import Body, Document
 from .marker import FIELD
 from .tombstones import EARLIER, TOMBSTONE, Recreate, marker_field, recreate, retention_of
@@ -39,13 +39,12 @@ def reuse_id(tombstone: Document, entity: Body, now: datetime) -> Recreate:
 
 def _within_limit(markers: list[Mapping[str, Any]], consumer: str) -> list[Mapping[str, Any]]:
     size = 0
-    for count, marker in enumerate(markers):
+    for marker in markers:
         size += len(json.dumps(marker, separators=(",", ":")))
         if size > MAX_BYTES:
-            current_mistakes().report(
+            raise LikelyMistake(
                 f"{consumer} reuses an entity's id so often that its earlier markers exceed {MAX_BYTES // 1024} KiB. "
                 "The oldest cannot be kept, so a copy of their messages would be processed again. Remove entity_id= to "
                 "store separate markers, give each entity its own id, or return a smaller result from the handler."
             )
-            return markers[:count]
     return markers

@@ -33,7 +33,7 @@ def digest_of(subject: str | None) -> str | None:
 
 
 def check_subject[M](
-    config: ConsumerConfig[M], handler: Handler[M], message: "IdentifiedMessage", marker: Marker
+    _config: ConsumerConfig[M], handler: Handler[M], message: "IdentifiedMessage", marker: Marker
 ) -> None:
     """Raise `FingerprintMismatch` if both the delivery and its marker have a subject, and the two differ.
 
@@ -45,15 +45,7 @@ def check_subject[M](
     if not ((is_other_subject or is_other_type) and handler.compares_subjects):
         return
 
-    routing = config.routing
-    is_other_message = is_other_type or (routing and len(config.handlers) > 1 and not routing.subject_from)
-    if config.mistakes.strict or is_other_message or not handler.defines_copies:
-        raise FingerprintMismatch(
-            f"Message {marker.message_id} (consumer {marker.consumer}, key {marker.key}) was processed with another "
-            f"subject. Give different messages different ids. {_OPT_OUT}"
-        )
-
-    config.mistakes.report(
-        f"{config.name} treats a message as a copy although the first one had another subject. If these are different "
-        f"messages, give them different ids or add the subject to identity=. {_OPT_OUT}"
+    raise FingerprintMismatch(
+        f"Message {marker.message_id} (consumer {marker.consumer}, key {marker.key}) was processed with another "
+        f"subject. Give different messages different ids. {_OPT_OUT}"
     )

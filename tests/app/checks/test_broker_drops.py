@@ -64,7 +64,7 @@ async def doctor_notes(app):
 async def test_only_doctor_notes_a_consumer_that_ignores_the_ids_that_detection_compares(
     source, handlers, subject, caplog
 ):
-    app = app_with(source, *handlers, topology=LISTED)
+    app = app_with(source, *handlers, topology=LISTED if source is QUEUE else {})
     assert app.get_functions()
     assert logged(caplog) == []
     [note] = await doctor_notes(app)

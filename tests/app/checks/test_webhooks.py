@@ -25,7 +25,7 @@ def with_webhook(target, **options):
         (FUNCTION, {"auth_level": ANONYMOUS}),
         (FUNCTION, {"auth_level": ANONYMOUS, "verify": None}),
         (ANONYMOUS, {}),
-        ("anonymous", {}),
+        ("ANONYMOUS", {}),
     ],
 )
 def test_an_anonymous_webhook_needs_verify(default, options):

@@ -2,7 +2,6 @@
 
 from dataclasses import replace
 
-from shared.app.wiring import runtime
 from shared.app.wiring.context import handler_scope
 from shared.app.wiring.reader import Reader
 from shared.idempotency.config import passed
@@ -45,10 +44,6 @@ def _anything_overtakes_a_strict_version(_, _pipeline, message):
     return message.state.own_failure and pipeline._has_strict_version(message)
 
 
-def _partly_strict_counters_go_unnoticed(*_):
-    return None
-
-
 PLANTED = [
     (_twins_share_their_tries, history, "name_of", 34, "stalled"),
     (_twins_share_their_crashes, crashes, "_name_of_runs", 418, "stalled"),
@@ -58,7 +53,6 @@ PLANTED = [
     (_a_read_never_blocks, Reader, "_run", 5, "set aside as Refused"),
     (_fingerprints_hide_a_reused_id, MarkerCheck, "_outcome", 290, "stalled"),
     (_anything_overtakes_a_strict_version, Pipeline, "_may_be_overtaken", 351, "out of order"),
-    (_partly_strict_counters_go_unnoticed, runtime, "warn_of_disagreeing_handlers", 18, "warnings"),
 ]
 """The bug, which receives the original function first; what it replaces; a seed that finds it; the violation.
 

@@ -10,7 +10,7 @@ from uuid import uuid4
 
 import pytest
 from idempotent_consumers import Effect, Occurrence
-from idempotent_consumers.testing import LikelyMistakeWarning, Request, Tick, verify
+from idempotent_consumers.testing import Request, Tick, verify
 
 from ..apps import TWO, add, bank, body, deposit, failure, queue_app
 
@@ -25,7 +25,7 @@ async def transfer(*args, **kwargs):
 
 
 def payout_app(call, *, strict=False, repeatable=False):
-    app, required_options = bank(strict=strict)
+    app, required_options = bank()
     app.on_queue("in", **required_options)(deposit)
 
     @app.on_queue("payouts", **required_options, effects=[Effect(name="pay", repeatable=repeatable)])
@@ -109,8 +109,8 @@ async def test_times_and_random_values_in_arguments_and_results_pass(value, recw
     assert not recwarn
 
 
-def ticket_app(*, strict=False, guarded=False):
-    app, required_options = bank(strict=strict)
+def ticket_app(*, guarded=False):
+    app, required_options = bank()
 
     @app.on_http("tickets", **required_options)
     async def take_ticket(message: dict, work):
@@ -126,11 +126,9 @@ def ticket_app(*, strict=False, guarded=False):
 TICKETS = [Request("POST", "tickets", each) for _, each in TWO]
 
 
-async def test_equal_results_from_a_race_are_mentioned_and_fail_a_strict_app():
-    with pytest.warns(LikelyMistakeWarning, match="result.number is 1, expected 2"):
-        await verify(ticket_app(), TICKETS, schedules=0)
-    assert "result.number is 1, expected 2" in await failure(ticket_app(strict=True), TICKETS)
-    await verify(ticket_app(strict=True), TICKETS, ignore=["result.number"], schedules=0)
+async def test_equal_results_from_a_race_fail():
+    assert "result.number is 1, expected 2" in await failure(ticket_app(), TICKETS)
+    await verify(ticket_app(), TICKETS, ignore=["result.number"], schedules=0)
 
 
 async def test_a_result_may_depend_on_the_serial_order():
