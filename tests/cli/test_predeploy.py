@@ -199,19 +199,24 @@ def test_http_streams_stop_only_a_deployment(cli, monkeypatch):
 
 @pytest.mark.parametrize(
     ("in_file", "in_azure", "place"),
-    [("00:00:30", None, "host.json"), ("00:05:00", "00:00:30", "the app setting"), ("00:00:30", "00:05:00", None)],
+    [
+        ("00:00:30", None, "host.json"),
+        ("00:05:00", "00:00:30", "the app setting"),
+        ("00:00:30", "00:05:00", "host.json"),
+    ],
 )
-def test_an_unsafe_host_setting_causes_one_warning_unless_azure_overrides_it(cli, in_file, in_azure, place):
+def test_an_unsafe_host_setting_stops_the_deployment(cli, in_file, in_azure, place):
     cli("init")
     edit("host.json", "00:05:00", in_file)
     override = {"AZUREFUNCTIONSJOBHOST__extensions__servicebus__maxAutoLockRenewalDuration": in_azure}
     Path("azure.json").write_text(json.dumps({"Values": CONNECTIONS | override}))
     code, result = cli("topology", "--predeploy", "--settings", "azure.json")
-    expected = [True] if place else []
-    assert (code, [f"Set it to 00:05:00 or more in {place}" in each for each in result["warnings"]]) == (0, expected)
+    [error] = result["problems"] + result["errors"]
+    assert code == 1
+    assert f"Set it to 00:05:00 or more in {place}" in error
 
 
-def test_a_blueprint_does_not_repeat_that_warning_when_the_command_imports_it(tmp_path):
+def test_a_blueprint_does_not_repeat_that_error_when_the_command_imports_it(tmp_path):
     """It needs a process of its own, because pytest's log handlers keep a record from reaching standard error."""
     (tmp_path / "function_app.py").write_text(BLUEPRINT)
     (tmp_path / "host.json").write_text('{"extensions": {"eventHubs": {"batchCheckpointFrequency": 5}}}')
@@ -324,7 +329,7 @@ def test_an_edit_alone_is_no_reason_to_refresh(cli):
 @pytest.mark.parametrize("strict", [True, False])
 def test_the_settings_of_plain_functions_are_provisioned(cli, strict):
     cli("init")
-    edit("function_app.py", "strict=True", f"strict={strict}")
+    edit("function_app.py", "IdempotentApp(", f"IdempotentApp(strict={strict}, ")
     append("function_app.py", PLAIN)
     assert cli("topology", "--check")[0] == 1
     cli("topology")

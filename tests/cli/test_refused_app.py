@@ -65,7 +65,7 @@ async def failed_checks(services, folder):
 def plan_for_dev(folder, source, settings):
     (folder / "function_app.py").write_text(source)
     environment = os.environ | {"PYTHONPATH": str(Path(__file__).parents[2])} | settings
-    command = [sys.executable, "-m", "shared.cli.dev_plan", "ops"]
+    command = [sys.executable, "-m", "shared.cli.dev_plan", "ops", "--no-host"]
     return subprocess.run(command, cwd=folder, env=environment, capture_output=True, text=True)  # noqa: S603
 
 

@@ -9,16 +9,18 @@ from ...idempotency.diagnostics.mistakes import warn_once
 from ..declarations import Declarations
 from ..errors import DeclarationError
 
-_is_postponed = ContextVar("idempotent_consumers.is_refusal_postponed", default=False)
+_postponed: ContextVar[list[str] | None] = ContextVar("idempotent_consumers.postponed_mistakes", default=None)
 
 
 def refuse(declarations: Declarations, mistakes: Sequence[str]) -> None:
     """Raise one `DeclarationError` that lists the mistakes. With `strict=False`, only log them."""
-    if _is_postponed.get() or not mistakes:
-        return
-    if declarations.strict:
+    postponed = _postponed.get()
+    if postponed is not None:
+        postponed.extend(mistakes)
+    elif mistakes and declarations.strict:
         raise DeclarationError("\n".join(mistakes))
-    log_errors(mistakes)
+    else:
+        log_errors(mistakes)
 
 
 def log_errors(problems: Iterable[str]) -> None:
@@ -27,10 +29,15 @@ def log_errors(problems: Iterable[str]) -> None:
 
 
 @contextmanager
-def postponing_refusal() -> Iterator[None]:
-    """Let a command import an app that has mistakes. It then gets all of them from `find_mistakes`."""
-    token = _is_postponed.set(True)
+def postponing_refusal() -> Iterator[list[str]]:
+    """Let a command import an app that has mistakes, and collect those that the import has shown.
+
+    Only `find_mistakes` returns all of them.
+    """
+    outer = _postponed.get()
+    postponed = [] if outer is None else outer
+    token = _postponed.set(postponed)
     try:
-        yield
+        yield postponed
     finally:
-        _is_postponed.reset(token)
+        _postponed.reset(token)

@@ -12,7 +12,7 @@ import pytest
 from idempotent_consumers import Effect, Occurrence
 from idempotent_consumers.testing import Request, Tick, verify
 
-from ..apps import TWO, add, bank, body, deposit, failure, queue_app
+from ..apps import TWO, bank, body, deposit, failure, queue_app
 
 PAYOUT = {
     "messages": [("payouts", body()), ("in", body(50))],
@@ -109,15 +109,13 @@ async def test_times_and_random_values_in_arguments_and_results_pass(value, recw
     assert not recwarn
 
 
-def ticket_app(*, guarded=False):
+def ticket_app():
     app, required_options = bank()
 
     @app.on_http("tickets", **required_options)
     async def take_ticket(message: dict, work):
-        number = len(await work.find({"kind": "ticket"})) + 1
+        number = len(await required_options["container"].store.find(message["account"], {"kind": "ticket"})) + 1
         work.create({"id": str(message["cents"]), "kind": "ticket"})
-        if guarded:
-            await add(work, 1)
         return {"number": number, "trace": uuid4().hex}
 
     return app
