@@ -66,8 +66,8 @@ def starlette_request(headers):
     return Request({"type": "http", "method": "POST", "path": "/", "headers": raw})
 
 
-def _route(app):
-    return app.route("work", trigger_arg_name="message")
+def _route(app, route="work"):
+    return app.route(route, trigger_arg_name="message")
 
 
 TRIGGERS = {
@@ -97,7 +97,9 @@ TRIGGERS = {
     "HTTP": Trigger(
         _route, lambda id: func.HttpRequest("POST", "/", headers=_headers(id), body=b""), response=func.HttpResponse
     ),
-    "HTTP streams": Trigger(_route, lambda id: starlette_request(_headers(id)), response=Response),
+    "HTTP streams": Trigger(
+        functools.partial(_route, route="streams"), lambda id: starlette_request(_headers(id)), response=Response
+    ),
     "Durable activity": Trigger(
         lambda app: app.generic_trigger("message", type="activityTrigger"), lambda id: {"invoiceId": id}
     ),
