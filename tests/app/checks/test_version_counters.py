@@ -1,36 +1,38 @@
-"""Tests the warnings of versions that drop work. Correct programs get none, and none fails a strict app."""
+"""Tests the refusal of declarations whose version counters would drop messages, or let old ones overwrite new ones."""
 
-from dataclasses import dataclass
+import json
+from dataclasses import dataclass, replace
 
 import pytest
 from pydantic import BaseModel
 
-from shared.app import IdempotentApp
-from shared.idempotency import Versions
-from shared.testing import Harness
-from tests.support.logged_warnings import logged_warnings
+from shared.app import Adapters, DeclarationError, IdempotentApp, Runtime
+from shared.idempotency import Processed, Stale, Versions
+from shared.stores.memory import MemoryStore
+from tests.support.counter import delivery
 
 PLAIN = Versions("version", entity="order")
 STRICT = Versions("version", entity="order", strict=True)
 
 
-@pytest.fixture
-def warnings():
-    with logged_warnings() as texts:
-        yield texts
-
-
-def assert_warned(warnings, text):
-    """Require one warning that has the text, or none at all if the text is None."""
-    assert [text is not None and text in warning for warning in warnings] == ([True] if text else []), warnings
-
-
-def shop(partition_key="/tenant", *, strict=True):
-    app = IdempotentApp(database="shop", strict=strict)
-    return app, {"container": app.container("orders", partition_key=partition_key), "partition": "tenant"}
+def shop():
+    app = IdempotentApp(database="shop")
+    return app, {"container": app.container("orders", partition_key="/tenant"), "partition": "tenant"}
 
 
 async def handle(message: dict, work): ...
+
+
+def refusal_of(app):
+    try:
+        app.get_functions()
+    except DeclarationError as error:
+        return str(error)
+    return None
+
+
+def order_of(delivery):
+    return json.loads(delivery.body)["order"]
 
 
 def queue(name, **options):
@@ -50,6 +52,8 @@ CONSUMER_CASES = {
     "each sees every version": (subscription("a"), subscription("b"), False),
     "two handlers of a queue": (queue("a", subject="Updated"), queue("a", subject="Cancelled"), False),
     "other entities": (queue("a"), queue("b", versions=Versions("version", entity="customer")), False),
+    "a function states the intent": (queue("a"), queue("b", versions=Versions("version", entity=order_of)), False),
+    "both have that function": (*(queue(name, versions=Versions("version", entity=order_of)) for name in "ab"), False),
     "ids of unknown kinds": (queue("a", versions=BY_ID), queue("b", versions=BY_ID), False),
     "other containers": (queue("a"), queue("b", container="invoices"), False),
     "one without versions": (queue("a"), queue("b", versions=None), False),
@@ -57,17 +61,15 @@ CONSUMER_CASES = {
 }
 
 
-@pytest.mark.parametrize(("first", "second", "is_warned"), CONSUMER_CASES.values(), ids=CONSUMER_CASES)
-def test_consumers_that_count_one_entity_separately_are_reported(warnings, first, second, is_warned):
+@pytest.mark.parametrize(("first", "second", "is_refused"), CONSUMER_CASES.values(), ids=CONSUMER_CASES)
+def test_consumers_that_count_one_entity_separately_are_refused(first, second, is_refused):
     app, common = shop()
     for decorator, source, options in (first, second):
         container = app.container(options.get("container", "orders"), partition_key="/tenant")
         own = {"container": container, "function_name": "_".join(source)}
         getattr(app, decorator)(*source, **common | {"versions": PLAIN} | options | own)(handle)
 
-    for _ in range(2):
-        Harness(app)
-    assert_warned(warnings, "their own version counters" if is_warned else None)
+    assert ("their own version counters" in (refusal_of(app) or "")) == is_refused
 
 
 class Note(BaseModel):
@@ -91,12 +93,12 @@ class Unresolvable:
 
 
 def handler(versions=None, model=dict, **options):
-    return model, {"versions": versions, **options}
+    return model, options | ({"versions": versions} if versions else {})
 
 
-def declare_handlers(handlers, *, strict=True):
+def declare_handlers(handlers):
     """Return an app whose handlers share a queue, and are named `first`, `second` and `third`."""
-    app, common = shop(strict=strict)
+    app, common = shop()
     for name, (model, options) in zip(("first", "second", "third"), handlers, strict=False):
 
         async def apply(message: model, work): ...
@@ -123,7 +125,10 @@ HANDLER_CASES = {
     "all strict": ([handler(STRICT, Change), handler(STRICT, Change)], None),
     "all plain": ([handler(PLAIN, Change), handler(PLAIN, Change)], None),
     "none has versions": ([handler(model=Change), handler(model=Change)], None),
-    "another entity": ([handler(STRICT), handler(Versions("version", entity="customer"))], None),
+    "another entity": ([handler(STRICT), handler(Versions("version", entity="customer"))], "entities customer, order"),
+    "the partition and an entity in it": ([handler(STRICT), handler(Versions("version", entity="tenant"))], None),
+    "versions=None states the intent": ([handler(STRICT), (Change, {"versions": None})], None),
+    "a function states the intent": ([handler(STRICT), handler(Versions("version", entity=order_of))], None),
     "numbered orders and timed customers in partitions of their own": (
         [
             handler(Versions("revision", entity="id", strict=True), partition="order_key"),
@@ -143,18 +148,28 @@ HANDLER_CASES = {
 }
 
 
-@pytest.mark.parametrize(("handlers", "warning"), HANDLER_CASES.values(), ids=HANDLER_CASES)
-def test_handlers_that_disagree_about_an_entitys_versions_are_reported(warnings, handlers, warning):
-    app = declare_handlers(handlers)
-
-    for _ in range(2):
-        Harness(app)
-    assert_warned(warnings, warning)
-    assert_warned(warnings, warning and "the same versions= to every handler")
+@pytest.mark.parametrize(("handlers", "cause"), HANDLER_CASES.values(), ids=HANDLER_CASES)
+def test_handlers_that_disagree_about_an_entitys_versions_are_refused(handlers, cause):
+    refusal = refusal_of(declare_handlers(handlers))
+    assert cause in refusal if cause else refusal is None
 
 
-def test_an_entity_that_selects_the_partition_shares_its_counter_with_versions_that_name_none(warnings):
-    handlers = [handler(Versions("version", entity="tenant", strict=True)), handler("version")]
+@pytest.mark.parametrize(
+    ("field", "function", "advice"),
+    [("order", order_of, "a function that returns the same id"), ("tenant", lambda _: "", 'entity=lambda _: ""')],
+)
+async def test_the_advised_function_is_accepted_and_keeps_the_stored_counters(field, function, advice):
+    first = handler(Versions("version", entity=field, strict=True))
+    before = declare_handlers([first, handler(Versions("version", entity=field))])
+    after = declare_handlers([first, handler(Versions("version", entity=function))])
+    assert advice in refusal_of(before)
+    assert refusal_of(after) is None
 
-    Harness(declare_handlers(handlers, strict=False))
-    assert sum(NOT_STRICT in warning for warning in warnings) == 1
+    store = MemoryStore("/tenant")
+    outcomes = []
+    for app, version in ((before, 5), (after, 3)):
+        consumer = Runtime(app, {}, Adapters(store=lambda _: store)).consumers["events"].consumer
+        message = delivery({"tenant": "acme", "order": "o1", "version": version}, message_id=f"m{version}")
+        outcomes.append(await consumer.consume(replace(message, subject="second")))
+
+    assert list(map(type, outcomes)) == [Processed, Stale]
