@@ -27,6 +27,7 @@ from tests.infra.compiler import compile_bicep
 from tests.infra.conftest import VERSION
 from tests.infra.resource_manager import serving
 from tests.infra.tree import INFRA, ROOT
+from tests.support.replay_entries import dated
 from tests.support.source_folders import copy_sources
 from tests.support.templates import escaped
 from tests.support.waiting import eventually
@@ -218,7 +219,7 @@ class Shop:
 
     def replay(self, consumer, bodies, **fields):
         """Replay messages, which are given by their ids."""
-        entries = [{"messageId": id, "body": body, **fields} for id, body in bodies.items()]
+        entries = [dated({"messageId": id, "body": body, **fields}) for id, body in bodies.items()]
         (self.folder / "entries.json").write_text(json.dumps(entries))
         self.follow(f"idempotent-consumers replay {consumer} entries.json --why Restored.")
 

@@ -34,6 +34,7 @@ from tests.support.hotel_states import (
     unaccounted,
     work,
 )
+from tests.support.replay_entries import dated
 from tests.support.terminal import WHY, run_in
 
 APP = "tests.operations.registry_app:app"
@@ -146,7 +147,7 @@ async def command(hotel, tmp_path, monkeypatch):
     shutil.copy(ROOT / "host.json", folder)
     (folder / "function_app.py").write_text(FUNCTION_APP)
     (folder / "document.json").write_text(json.dumps({"id": "price", "room": "1"}))
-    (folder / "messages.jsonl").write_text(json.dumps({"messageId": "n", "body": {"room": "1"}}))
+    (folder / "messages.jsonl").write_text(json.dumps(dated({"messageId": "n", "body": {"room": "1"}})))
 
     monkeypatch.setattr(outbox, "_LATE_AFTER", timedelta(minutes=-1))
     monkeypatch.setattr(trail, "export_to", lambda *_, **__: None)  # It would outlive the test.

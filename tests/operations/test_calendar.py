@@ -372,8 +372,8 @@ async def test_the_advice_applies_a_message_once_or_announces_the_risk(incident,
 
 
 @pytest.mark.parametrize(("name", "store", "days"), [("dead letter of an entity, deleted", "cosmos", 40)])
-@pytest.mark.parametrize("options", [(), ("--past-retention",)])
-async def test_an_old_archive_of_entities_is_replayed_with_a_warning(incident, tmp_path, options):
+@pytest.mark.parametrize("options", [("--accept-risk", "duplicate"), ("--past-retention",)])
+async def test_an_old_archive_of_entities_is_replayed_only_if_the_risk_is_accepted(incident, tmp_path, options):
     entry = {"messageId": ID, "body": BODY, "enqueuedAt": incident.calendar.now().isoformat()}
     (archive := tmp_path / "archive.jsonl").write_text(json.dumps(entry))
     await entity_deleted(incident)
@@ -382,17 +382,19 @@ async def test_an_old_archive_of_entities_is_replayed_with_a_warning(incident, t
     preview = await run(incident, "replay", "payments", archive, "--dry-run", *options)
     assert RISK in preview.json["failures"][0]["cause"]
 
+    refused = await run(incident, "replay", "payments", archive)
+    assert (refused.code, refused.json["too_old"], await incident.work()) == (1, 1, 1)
+
     replayed = await run(incident, "replay", "payments", archive, *options)
     assert (replayed.code, replayed.json["processed"]) == (0, 1)
-    assert (RISK in replayed.err) == bool(replayed.json["warnings"]) == (not options)
 
-    again = await run(incident, "replay", "payments", archive, *options)
-    assert (again.json["duplicates"], again.json["warnings"]) == (1, [])
+    again = await run(incident, "replay", "payments", archive)
+    assert (again.code, again.json["duplicates"]) == (0, 1)
 
 
 @pytest.mark.parametrize(("name", "store", "days"), [("dead letter of an entity, deleted", "cosmos", 40)])
 @pytest.mark.parametrize("command", [("replay", "payments", "archive.jsonl"), ("dead-letters", "resubmit", "--all")])
-async def test_a_person_is_told_before_a_deleted_entity_is_created_again(incident, tmp_path, monkeypatch, command):
+async def test_a_confirmation_does_not_create_a_deleted_entity_again(incident, tmp_path, monkeypatch, command):
     entry = {"messageId": ID, "body": BODY, "enqueuedAt": incident.calendar.now().isoformat()}
     (tmp_path / "archive.jsonl").write_text(json.dumps(entry))
     await entity_deleted(incident)
@@ -402,9 +404,9 @@ async def test_a_person_is_told_before_a_deleted_entity_is_created_again(inciden
     monkeypatch.setattr(Target, "is_deployed", True)
     monkeypatch.setattr(Target, "is_named", property(lambda _: False, lambda *_: None))
     monkeypatch.setattr(operating, "is_interactive", lambda _: True)
-    monkeypatch.setattr(operating, "confirmed", lambda *_: command[0] != "replay")
+    monkeypatch.setattr(operating, "confirmed", lambda *_: True)
     ran = await incident.hotel.cli(*command, *WHY)
     await incident.route.drain()
 
-    assert (ran.code, RISK in ran.out + ran.err) == (2 if command[0] == "replay" else 1, True)
+    assert (ran.code, RISK in ran.out + ran.err) == (1, True)
     assert await incident.work() == 1

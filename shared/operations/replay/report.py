@@ -27,6 +27,17 @@ class Failure:
         return f"{place}: {self.reason}{message}: {self.cause}"
 
 
+@dataclass(frozen=True, slots=True)
+class Skipped:
+    """The result of a message that was not processed, because its marker may have expired."""
+
+    cause: str
+    is_old: bool
+    """False if its age is unknown."""
+    has_expired: bool
+    """Whether it is old, and no entity keeps its marker. Such a marker is not looked for."""
+
+
 class Failures:
     """Collects failures for display, keeping only the first few for each reason."""
 
@@ -63,7 +74,7 @@ class Report:
     failed: int = 0
     """Messages that failed because of an exception or an outage."""
     too_old: int = 0
-    """Old messages that were skipped because their markers may have expired, so duplicates could go undetected."""
+    """Messages that were skipped because they are old or have no time, so that their markers may have expired."""
     unreadable: int = 0
     """Entries in the input files that could not be parsed as messages."""
     damaged: int = 0
@@ -71,10 +82,9 @@ class Report:
     ignored: int = 0
     """Messages of a type that the consumer does not want, and copies that were resubmitted for another consumer."""
 
-    def count(self, outcome: Outcome | BaseException | None, *, dry_run: bool) -> None:
-        """Count one message. An `outcome` of None means that the message was skipped as too old."""
+    def count(self, outcome: Outcome | BaseException | Skipped, *, dry_run: bool) -> None:
         match outcome:
-            case None:
+            case Skipped():
                 self.too_old += 1
             case BaseException():
                 self.failed += 1

@@ -44,6 +44,7 @@ from tests.support.hotel_states import (
     unaccounted,
     work,
 )
+from tests.support.replay_entries import dated
 from tests.support.terminal import Terminal
 
 
@@ -131,7 +132,9 @@ DOCUMENT = json.dumps({"id": "price", "room": "1"})
 def files(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     Path("document.json").write_text(DOCUMENT)
-    Path("messages.jsonl").write_text("\n".join(json.dumps({"messageId": id, "body": {"room": "1"}}) for id in "mn"))
+    Path("messages.jsonl").write_text(
+        "\n".join(json.dumps(dated({"messageId": id, "body": {"room": "1"}})) for id in "mn")
+    )
 
 
 async def run_command(settings, line):

@@ -15,6 +15,7 @@ from shared.operations.environment.services import Services
 from shared.operations.environment.target import Target
 from tests.support.console import console_for
 from tests.support.hotel import app, booking
+from tests.support.replay_entries import dated
 from tests.support.terminal import WHY, at_terminal, run_in
 
 from .test_exported_connections import PROD, clean_shell, select_azd_environment  # noqa: F401
@@ -45,7 +46,7 @@ WARNING = "from a .env file on this machine, which may not be the deployed ones:
 def prod(hotel, tmp_path):
     (tmp_path / "function_app.py").write_text(CODE)
     (tmp_path / ".env").write_text("FeeCents=1\n")
-    (tmp_path / "m.jsonl").write_text(json.dumps({"messageId": "m", "body": {"room": "1"}}))
+    (tmp_path / "m.jsonl").write_text(json.dumps(dated({"messageId": "m", "body": {"room": "1"}})))
     return select_azd_environment(tmp_path, hotel.cli.settings)
 
 

@@ -15,6 +15,7 @@ from shared.operations.environment.services import Services
 from shared.operations.environment.target import DEV_SETTINGS, Target, connections_in, find_target
 from shared.operations.errors import InvalidRequest
 from tests.support.hotel import app, booking
+from tests.support.replay_entries import dated
 from tests.support.terminal import run, with_reason
 
 APP_OPTION = ("--app", "tests.support.hotel:app")
@@ -111,7 +112,7 @@ def test_a_command_that_needs_no_target_can_still_suggest_a_command(tmp_path):
 async def test_replay_writes_nothing_until_an_option_selects_the_database(hotel, tmp_path, monkeypatch):
     for name, value in hotel.cli.settings.items():
         monkeypatch.setenv(name, value)
-    (tmp_path / "m.jsonl").write_text(json.dumps({"messageId": "m", "body": {"room": "1"}}))
+    (tmp_path / "m.jsonl").write_text(json.dumps(dated({"messageId": "m", "body": {"room": "1"}})))
     replay = (*APP_OPTION, "replay", "bookings", "m.jsonl")
     async with Cosmos.serving(topology=tmp_path / "topology.json") as cosmos:
         settings = hotel.cli.settings | {"CosmosConnection": cosmos.connection_string}
@@ -134,7 +135,7 @@ async def test_replay_writes_nothing_until_an_option_selects_the_database(hotel,
 async def conflict(hotel, tmp_path, monkeypatch):
     await hotel.park(booking("2"), "e")
     (tmp_path / "body.json").write_bytes(booking("1"))
-    (tmp_path / "m.jsonl").write_text(json.dumps({"messageId": "m", "body": {"room": "1"}}))
+    (tmp_path / "m.jsonl").write_text(json.dumps(dated({"messageId": "m", "body": {"room": "1"}})))
     select_azd_environment(tmp_path, hotel.cli.settings)
     monkeypatch.setenv("AzureWebJobsStorage", "UseDevelopmentStorage=true")
 

@@ -20,6 +20,7 @@ from shared.operations.failed_messages.model import Selection
 from shared.operations.failed_messages.parked import ParkedEvents
 from shared.operations.failed_messages.resubmission import Resubmission
 from tests.support.hotel import booking
+from tests.support.replay_entries import dated
 from tests.support.terminal import WHY, run
 
 from ..settings_app import APP_SETTINGS, app
@@ -38,7 +39,7 @@ def deploy(hotel, tmp_path, monkeypatch):
         file = select_azd_environment(tmp_path, {})
         return write_settings(file, hotel.cli.settings | settings, **({"DeployedValues": True} if marked else {}))
 
-    (tmp_path / "m.jsonl").write_text(json.dumps({"messageId": "m", "body": {"room": "1"}}))
+    (tmp_path / "m.jsonl").write_text(json.dumps(dated({"messageId": "m", "body": {"room": "1"}})))
     return deploy
 
 

@@ -16,13 +16,13 @@ from itertools import count
 import azure.functions as func
 import pytest
 from aiohttp.test_utils import TestClient, TestServer
-from azure.core.exceptions import ClientAuthenticationError, HttpResponseError
+from azure.core.exceptions import ClientAuthenticationError, HttpResponseError, ServiceResponseError
 from azure.core.pipeline.transport import AioHttpTransport
 from azure.data.tables.aio import TableServiceClient
 from azure.storage.queue import QueueServiceClient
 
 from shared.console.server import site
-from shared.operations.audit.trail import Audit
+from shared.operations.audit.trail import Audit, find_actions
 from shared.operations.environment.services import Services
 from shared.operations.environment.target import Target
 from shared.operations.errors import InvalidRequest, ServiceUnavailable
@@ -466,6 +466,71 @@ async def test_a_kill_at_any_request_loses_nothing(shop, action):
         if not was_killed:
             break
     assert arriving >= 8
+
+
+@pytest.mark.parametrize("action", ["resubmit", "discard"])
+@pytest.mark.parametrize("takes_effect", [False, True])
+async def test_after_a_lost_connection_each_outcome_is_true_or_unknown(shop, monkeypatch, action, takes_effect):
+    """The connection to the queues is lost at each request in turn, before or after that request takes effect."""
+    monkeypatch.setattr(poison_receiver, "PAGE", 2)
+    command, done = ("dead-letters", action, *LABELS, *WHY), "resubmitted" if action == "resubmit" else "discarded"
+    outcomes = set()
+    for lost_at in count(1):
+        ids = [f"{lost_at}{letter}" for letter in "abc"]
+        texts = dict(zip(shop.poison(*ids), (shop.text(label(id)) for id in ids), strict=True))
+        numbers = count()
+
+        async def cut(request, forward, numbers=numbers, lost_at=lost_at):
+            number = next(numbers) if "/labels" in request.url else -1
+            if number < lost_at:
+                return await forward()
+            if number == lost_at and takes_effect:
+                await forward()
+            raise ServiceResponseError("Connection reset.")
+
+        shop.intercept = cut
+        ran = await shop.cli(*command, "--json")
+        shop.intercept = None
+        shop.end_periods()
+
+        sent = [message.content for message in shop.queues.get_queue_client("labels").peek_messages(32)]
+        left = [message.content for message in shop.queues.get_queue_client(POISON).peek_messages(32)]
+        printed = {result["name"]: result["outcome"] for result in ran.json.get("results", ())}
+        audited = {entry.subject: entry.outcome.partition(":")[0] for entry in await find_actions(shop.services)}
+        for name, text in texts.items():
+            is_changed = text in sent if action == "resubmit" else text not in left
+            assert printed.get(name) in ((done, "unknown") if is_changed else (None, "unavailable", "unknown"))
+            assert audited.get(name) in (("succeeded", "unknown") if is_changed else (None, "failed", "unknown"))
+        outcomes |= set(printed.values())
+
+        await shop.cli.json(*command)
+        await shop.run_function()
+        assert shop.length() == 0
+        assert sorted(id for id in shop.module.printed if id in ids) == (ids if action == "resubmit" else [])
+        if ran.code == 0:
+            break
+        assert ran.code == 3
+    assert outcomes == {done, "unknown", *(["unavailable"] if action == "resubmit" else [])}
+
+
+async def test_a_message_whose_key_is_its_id_is_not_sent_again_after_an_interruption(shop):
+    shop.poison(1, queue="ids-poison")
+    command = "dead-letters", "resubmit", "--consumer", "ids-poison", "--beyond-retention", *WHY
+
+    async def lose_removal(request, forward):
+        if request.method == "DELETE":
+            raise ServiceResponseError("Connection reset.")
+        return await forward()
+
+    shop.intercept = lose_removal
+    assert (await shop.cli.json(*command, code=3))["counts"] == {"resubmitted": 1}
+    shop.intercept = None
+
+    [result] = (await shop.cli.json(*command, code=1))["results"]
+    assert (result["risks"], shop.length("ids")) == (["duplicate"], 1)
+
+    await shop.cli.json(*command, "--accept-risk", "duplicate")
+    assert (shop.length("ids"), shop.length("ids-poison")) == (2, 0)
 
 
 @pytest.mark.parametrize("first_discards", [False, True])

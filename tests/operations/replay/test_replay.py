@@ -1,6 +1,5 @@
 """Tests that a replay skips processed messages, processes the others, and resumes from its progress file (journal)."""
 
-import dataclasses
 import json
 import os
 from collections.abc import Callable, Iterator
@@ -12,7 +11,6 @@ import pytest
 from shared.app import Runtime
 from shared.idempotency import (
     Delivery,
-    EntityAsMarker,
     IdempotentConsumer,
     InboxMarker,
     Malformed,
@@ -27,7 +25,6 @@ from shared.operations.replay.records import Damaged, Record
 from shared.operations.replay.replay import Replay, Stopped, comparing
 from shared.operations.replay.report import Report
 from shared.stores.memory import MemoryStore
-from shared.transports.resubmission import CONSUMER
 from tests.support.clock import ManualClock
 from tests.support.consumers import build_consumer, changed_consumer
 from tests.support.faulty_store import FaultyStore
@@ -173,33 +170,6 @@ async def test_messages_older_than_the_retention_are_skipped_unless_requested(sh
     report = await shop.replay()
     assert (report.processed, report.too_old, report.is_clean) == (1, 1, False)
     assert (await shop.replay(past_retention=True)).processed == 1
-
-
-@pytest.mark.parametrize(("at", "is_old"), [("2026-01-31T11:00:00Z", False), ("2026-01-30T11:00:00Z", True)])
-async def test_a_rehearsal_reads_only_the_markers_of_old_messages(shop: Shop, at: str, is_old: bool) -> None:
-    shop.write("a.jsonl", ("1", 1), ("2", 2), at=at)
-    link = {CONSUMER: "another"}
-    (shop.folder / "b.jsonl").write_text(json.dumps({"messageId": "3", "body": 3, "properties": link}))
-    placement = EntityAsMarker(lambda delivery: f"d{delivery.message_id}", retention=RetentionWindow(86_400))
-    consumer = changed_consumer(shop.consumer(), placement=placement)
-    replay = Replay(consumer, lambda _: LineReader("hub", 2**20), Journal(None, "keep", dry_run=False))
-
-    files = files_at(shop.folder)
-    warnings = await replay.rehearse(files, lambda size, messages: shop.progress.append((size, messages)))
-    assert len(warnings) == int(is_old)
-    assert bool(shop.store.calls) == is_old
-    assert sum(size for size, _ in shop.progress) == sum(file.size for file in files)
-
-
-def test_expired_files_are_recognized_by_their_modification_time(shop: Shop) -> None:
-    shop.write("a.jsonl", ("1", 1))
-    replay = Replay(shop.consumer(), lambda _: LineReader("queue", 9), Journal(None, "keep", dry_run=False))
-    files = files_at(shop.folder)
-    shop.clock.moment = files[0].changed_at
-    assert replay.expired(files) == []
-    shop.clock.advance(86_401)
-    assert replay.expired(files) == files
-    assert dataclasses.replace(replay, past_retention=True).expired(files) == []
 
 
 async def test_a_damaged_file_is_processed_up_to_the_damage_and_does_not_stop_the_replay(shop: Shop) -> None:
