@@ -437,6 +437,23 @@ async def test_a_thousand_messages(shop):
     assert (shop.texts("labels"), shop.length()) == (sorted(shop.text(label(id)) for id in range(1_000)), 0)
 
 
+async def test_a_resubmission_does_not_read_its_own_audit_rows_for_each_page(shop, monkeypatch):
+    monkeypatch.setattr(poison_receiver, "PAGE", 2)
+    *_, last = shop.poison(*range(9))
+    await shop.cli.json("dead-letters", "resubmit", last, *WHY)
+    rows = []
+
+    async def count_rows(request, forward):
+        response = await forward()
+        if request.method == "GET" and "OperatorActions" in request.url:
+            rows.append(response.text().count('"Subjects"'))
+        return response
+
+    shop.intercept = count_rows
+    await shop.cli.json("dead-letters", "resubmit", *LABELS, *WHY)
+    assert rows == [1] * 4
+
+
 @pytest.mark.parametrize("action", ["resubmit", "discard"])
 async def test_a_kill_at_any_request_loses_nothing(shop, action):
     """After the last request that arrives, the services see nothing more of the command, not even its clean-up."""
