@@ -1,7 +1,8 @@
 """Resubmits or discards the messages of a poison queue.
 
 A message is received, audited, sent if it is resubmitted, and deleted last. So an interruption loses nothing, but can
-leave a message whose copy was sent. The function's key makes a second copy harmless.
+leave a message whose copy was sent. The function's key makes a second copy harmless. If the key depends
+on the message's id, a second copy is a risk.
 
 A received message is hidden from other operators, unless the command is killed or pauses for a minute. So a
 resubmission checks that it still holds the message after it has written the audit record and before it sends, and
@@ -23,7 +24,8 @@ from ..audit.trail import FAILED, Audit, Subject, actions_since
 from ..environment.services import Services
 from ..environment.sources import connected
 from ..environment.storage_queues import queue_client, stored_text
-from ..errors import Gaps, InvalidRequest, ServiceUnavailable, even_if_cancelled, gather
+from ..errors import Gaps, InvalidRequest, even_if_cancelled, gather
+from ..risks import RiskKind, Risks
 from ..text import counted, first_names
 from .edits import Edit, diff
 from .model import DISCARDED, RESUBMITTED, Selection, snapshot
@@ -39,11 +41,14 @@ _TAKEN_AFTER_SENDING = (
     "It was sent, but the original has expired, or another command has taken it. The copy runs regardless."
 )
 _SENT_BEFORE = "An earlier resubmission may have sent a copy, which runs regardless."
+_RUNS_TWICE = "Each copy gets another key, so the function may run twice. If that copy has arrived, discard this one."
+_NOT_SENT = "It was not sent, because the connection failed. It returns to the list within a minute."
+_STILL_LISTED = "It was sent, but may still be listed. If so, run this command again."
 _MAY_BE_GONE = "It may or may not have been discarded. If it is still listed, discard it again."
 _MAX_NAMED = 10
 
-type _Change = Callable[[Poisoned], Awaitable[str | None]]
-"""Changes one message. Returns None if another command has taken it, or else what to add to its result."""
+type _Change = Callable[[Poisoned, Result, Report], Awaitable[None]]
+"""Changes one message, for which a result was planned. It reports the real result once, even if it then raises."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -58,6 +63,7 @@ class PoisonRepair:
     discards: bool = False
     edit: Edit = field(default_factory=Edit)
     beyond_retention: bool = False
+    risks: Risks = field(default_factory=Risks)
     waited: timedelta = timedelta()
     """How long the operator took to confirm. A message that has arrived in that time is left."""
 
@@ -127,16 +133,19 @@ class PoisonRepair:
             self.gaps.note(f"{names}: {_SENT_BEFORE} `audit list NAME` shows who ran it.")
         planned = []
         for message in messages:
-            result = await self._planned_result(message)
+            result = await self._planned_result(message, may_have_been_sent=message.name in sent_before)
             if message.name in sent_before:
                 result = replace(result, detail=f"{_SENT_BEFORE} {result.detail}")
             planned.append((message, result))
         return planned
 
-    async def _planned_result(self, message: Poisoned) -> Result:
+    async def _planned_result(self, message: Poisoned, *, may_have_been_sent: bool) -> Result:
         if self.discards:
             return Result(message.name, Disposition.DISCARDED, "The audit trail keeps a copy.")
         prediction = await self.source.predict(message.opened, self.edit.body, beyond_retention=self.beyond_retention)
+        if may_have_been_sent and message.opened.key is None:
+            prediction = prediction.with_risk(RiskKind.DUPLICATE, _RUNS_TWICE).unless_refused(self.risks)
+
         original = message.opened.delivery
         changes = diff(original, self.edit.apply_content(original)) if self.edit else ()
         return Result.of(message.name, prediction, changes)
@@ -145,7 +154,7 @@ class PoisonRepair:
         if not messages:
             return []
         since = min(each.opened.failed.since for each in messages) - _CLOCK_SKEW
-        actions = await actions_since(self.source.services, RESUBMITTED, since)
+        actions = await actions_since(self.source.services, RESUBMITTED, since, self.audit)
         names = {each.subject for each in actions if each.outcome != FAILED}
         return [each.name for each in messages if each.name in names]
 
@@ -160,35 +169,46 @@ class PoisonRepair:
         parameters = self.edit.parameters() | ({"beyond_retention": True} if self.beyond_retention else {})
         async with audit.recording(DISCARDED if self.discards else RESUBMITTED, subjects, parameters) as outcomes:
 
-            async def carry_out(message: Poisoned, result: Result) -> None:
-                try:
-                    remark = await change(message)
-                except (InvalidRequest, ServiceUnavailable):
-                    report(Result.unknown(message.name, _MAY_BE_GONE if self.discards else MAY_HAVE_BEEN_SENT))
-                    raise
+            def record(result: Result) -> None:
+                if result.outcome.removes:
+                    outcomes.succeeded.add(result.name)
+                elif result.outcome is not Disposition.UNKNOWN:
+                    outcomes.failed.add(result.name)
+                report(result)
 
-                if remark is None:
-                    outcomes.failed.add(message.name)
-                    report(Result(message.name, Disposition.UNAVAILABLE, _TAKEN))
-                else:
-                    outcomes.succeeded.add(message.name)
-                    report(replace(result, detail=remark or result.detail))
-
-            await gather(carry_out(message, result) for message, result in chosen)
+            await gather(change(message, planned, record) for message, planned in chosen)
 
     async def _resubmit(
-        self, broker: Services, destination: QueueClient, receiver: PoisonReceiver, message: Poisoned
-    ) -> str | None:
-        if not await receiver.renew(message.id):
-            return None
+        self,
+        broker: Services,
+        destination: QueueClient,
+        receiver: PoisonReceiver,
+        message: Poisoned,
+        planned: Result,
+        report: Report,
+    ) -> None:
         body = self.edit.body
         text = message.text if body is None else stored_text(body, uses_base64=self.source.uses_base64)
-        async with broker.calling(Service.STORAGE, destination.queue_name):
-            await destination.send_message(text, time_to_live=_NEVER_EXPIRES)
-        if await receiver.delete(message.id):
-            return ""
-        self.gaps.note(f"{message.name}: {_TAKEN_AFTER_SENDING}")
-        return _TAKEN_AFTER_SENDING
+
+        # Before each request, `result` says what is true if that request fails.
+        result = Result(message.name, Disposition.UNAVAILABLE, _NOT_SENT)
+        try:
+            if not await receiver.renew(message.id):
+                result = Result(message.name, Disposition.UNAVAILABLE, _TAKEN)
+                return
+
+            result = Result.unknown(message.name, MAY_HAVE_BEEN_SENT)
+            async with broker.calling(Service.STORAGE, destination.queue_name):
+                await destination.send_message(text, time_to_live=_NEVER_EXPIRES)
+
+            result = planned.with_remark(_STILL_LISTED)
+            if await receiver.delete(message.id):
+                result = planned
+            else:
+                self.gaps.note(f"{message.name}: {_TAKEN_AFTER_SENDING}")
+                result = replace(planned, detail=_TAKEN_AFTER_SENDING)
+        finally:
+            report(result)
 
     def _subject(self, message: Poisoned, result: Result) -> Subject:
         failed = message.opened.failed
@@ -200,8 +220,13 @@ class PoisonRepair:
         return Subject(failed.name, failed.message_id, failed.aliases, original)
 
 
-async def _discard(receiver: PoisonReceiver, message: Poisoned) -> str | None:
-    return "" if await receiver.delete(message.id) else None
+async def _discard(receiver: PoisonReceiver, message: Poisoned, planned: Result, report: Report) -> None:
+    result = Result.unknown(message.name, _MAY_BE_GONE)
+    try:
+        is_deleted = await receiver.delete(message.id)
+        result = planned if is_deleted else Result(message.name, Disposition.UNAVAILABLE, _TAKEN)
+    finally:
+        report(result)
 
 
 async def _client(broker: Services, queue: str) -> QueueClient:
