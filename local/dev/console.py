@@ -22,7 +22,7 @@ class Console:
 
     def __init__(self, options: Options) -> None:
         self._options = options
-        self._secrets = {name: secrets.token_urlsafe(32) for name in ("token", "form_token", "session")}
+        self._secrets = {name: secrets.token_urlsafe(32) for name in ("token", "form_token", "session", "root")}
         self._resources = ExitStack()
         self._previews = self._resources.enter_context(tempfile.TemporaryDirectory(prefix="dev-console-"))
         self._port = 0

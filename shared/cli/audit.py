@@ -6,6 +6,7 @@ from pathlib import Path
 
 import click
 
+from ..operations.audit.originals import parts_of
 from ..operations.audit.trail import Action
 from ..operations.errors import Gaps, InvalidRequest
 from ..operations.message_ids import listed
@@ -54,14 +55,10 @@ async def _show(operator: Operator, name: str, save_body: Path | None) -> None:
         action, original = await original_of(operator.services, name, gaps)
     if save_body and "body" not in original:
         raise InvalidRequest(f"{name} is a document, not a message body. Use --json to export it.")
-    out, details = operator.out, {key: value for key, value in original.items() if not key.startswith("encoded_")}
-    body, diff, document = details.pop("body", b""), details.pop("diff", ()), details.pop("document", None)
-    if not body and "encoded_message" in original:
-        body = bytes.fromhex(original["encoded_message"])
-        details["note"] = "No body could be decoded. The content is the whole AMQP message."
+    out = operator.out
+    details, values, body = parts_of(original)
+    diff, document = original.get("diff", ()), original.get("document")
     save(save_body, body)
-    values = {**details.pop("headers", {}), **details.pop("properties", {})}
-    details.pop("property_names", None)
     _print(out, action)
     out.table(("", ""), labelled(details) + [(f"property {each}", str(value)) for each, value in values.items()])
     if "body" in original:

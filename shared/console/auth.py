@@ -19,6 +19,7 @@ _HEADERS = {
     "X-Content-Type-Options": "nosniff",
     "Cross-Origin-Resource-Policy": "same-origin",
 }
+_COOKIE = "console"
 _OPEN_LINK = (
     "Open the link that `idempotent-consumers console` printed. It works once: for another browser, start it again."
 )
@@ -43,6 +44,11 @@ class Auth:
     """The CSRF token in every form."""
     _session: str = field(default_factory=_secret, repr=False)
     """The value of the session cookie."""
+    root: str = field(default_factory=lambda: f"/{secrets.token_urlsafe(16)}", repr=False)
+    """The secret path below which all pages are served.
+
+    A browser sends a cookie to every port of its host. Only the cookie's path keeps it from other local servers.
+    """
     dev_port: int | None = None
     """The port from which a `dev` command forwards requests. Its link works until it stops, as it prints no other."""
 
@@ -62,16 +68,15 @@ class Auth:
         port = self.dev_port or own_port
         if request.host not in (f"127.0.0.1:{port}", f"localhost:{port}"):  # prevents DNS rebinding
             raise web.HTTPForbidden(text="Invalid Host header. Open the console at 127.0.0.1.")
-        # Browsers share cookies between ports, so include the port in the name to give each console its own cookie.
-        cookie = f"console-{port}"
         if self.token and _same(request.query.get("token"), self.token):
             if not self.dev_port:
                 self.token = None
             # Use a refresh, not a redirect: a redirect that started on another site would omit the SameSite cookie.
-            signed_in = web.Response(text="Signed in.", headers={"Refresh": "0; url=/"})
-            signed_in.set_cookie(cookie, self._session, httponly=True, samesite="Strict")
+            signed_in = web.Response(text="Signed in.", headers={"Refresh": f"0; url={self.root}/"})
+            signed_in.set_cookie(_COOKIE, self._session, path=f"{self.root}/", httponly=True, samesite="Strict")
             return signed_in
-        if not _same(request.cookies.get(cookie), self._session):
+        is_below_root = _same(request.path[: len(self.root) + 1], f"{self.root}/")
+        if not (is_below_root and _same(request.cookies.get(_COOKIE), self._session)):
             raise web.HTTPForbidden(text=_OPEN_DEV_LINK if self.dev_port else _OPEN_LINK)
         if request.method not in (hdrs.METH_GET, hdrs.METH_HEAD):
             if request.headers.get(hdrs.ORIGIN) != f"http://{request.host}":

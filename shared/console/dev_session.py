@@ -23,5 +23,5 @@ class DevSession:
         if not (text := os.environ.pop(_VARIABLE, None)):
             return None
         given = json.loads(text)
-        auth = Auth(given["token"], given["form_token"], given["session"], dev_port=given["port"])
+        auth = Auth(given["token"], given["form_token"], given["session"], f"/{given['root']}", dev_port=given["port"])
         return cls(auth, Path(given["previews"]))

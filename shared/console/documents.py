@@ -12,10 +12,12 @@ from aiohttp import web
 
 from ..idempotency.storage.partition_key import PartitionKey
 from ..operations.database import documents
-from ..operations.database.seeding import put_documents
+from ..operations.database.seeding import place_of, put_documents
 from ..operations.environment.services import Services
 from ..operations.errors import Gaps, InvalidRequest, ServiceUnavailable
-from .rendering import Renderer, explanation
+from ..operations.shown import version_of
+from .forms import page_number
+from .rendering import Renderer, explanation, url_of
 
 _LIMIT = 100
 
@@ -46,36 +48,65 @@ class DocumentPages:
             container = documents.declared_container(services, request.query.get("container") or names[0])
             key, partition = documents.key_of(services, container), request.query.get("partition", "")
             values |= {"container": container, "key": key, "partition": partition, "example": _example(key)}
-            values |= {"listing": None, "preview": documents.preview}
+            number = page_number(request.query)
+            values |= {"listing": None, "preview": documents.preview, "number": number}
             try:
                 checked = documents.checked_partition(services, container, partition) if partition else None
-                values["listing"] = await documents.list_documents(services, container, checked, _LIMIT, gaps)
+                skip = (number - 1) * _LIMIT
+                values["listing"] = await documents.list_documents(services, container, checked, _LIMIT, gaps, skip)
             except (InvalidRequest, ServiceUnavailable) as error:  # Keep the forms, with what was typed into them.
                 if not values["error"]:
                     status, values["error"] = explanation(error)
         return self._render(request, "documents.html", values, status)
 
     async def _document(self, request: web.Request) -> web.Response:
+        container, partition, id = self._addressed(request)
+        document = await documents.read_document(self._services, container, partition, id)
+        status = HTTPStatus.OK if document else HTTPStatus.NOT_FOUND
+        return self._document_page(request, document, {}, status)
+
+    def _addressed(self, request: web.Request) -> tuple[str, str, str]:
+        """Return the container, partition and id that the query string names."""
         services, query = self._services, request.query
         container = documents.declared_container(services, query.get("container", ""))
         partition = documents.checked_partition(services, container, query.get("partition", ""))
-        id = documents.checked_id(query.get("id", ""))
-        document = await documents.read_document(services, container, partition, id)
-        text = documents.as_text(document) if document else None
-        values = {"container": container, "partition": partition, "id": id, "text": text}
-        return self._render(request, "document.html", values, HTTPStatus.OK if document else HTTPStatus.NOT_FOUND)
+        return container, partition, documents.checked_id(query.get("id", ""))
+
+    def _document_page(
+        self, request: web.Request, document: dict[str, Any] | None, given: Mapping[str, Any], status: int
+    ) -> web.Response:
+        container, partition, id = self._addressed(request)
+        values = {
+            "container": container,
+            "partition": partition,
+            "id": id,
+            "text": documents.as_text(document) if document else None,
+            "version": version_of(document),
+            "error": "",
+        }
+        return self._render(request, "document.html", {**values, **given}, status)
 
     async def _put(self, request: web.Request) -> web.Response:
+        """Save the form of the list page, or the editor of the document that the query string names."""
         container = documents.declared_container(self._services, request.query.get("container", ""))
-        text = str((await request.post()).get("documents", ""))
+        form = await request.post()
+        text, version = str(form.get("documents", "")), str(form.get("version", ""))
+        shown = {place_of(*self._addressed(request)[1:]): version} if version else {}
+
         try:
-            written = await put_documents(self._services, container, text.encode(errors="surrogatepass"))
+            written = await put_documents(self._services, container, text.encode(errors="surrogatepass"), shown=shown)
         except (InvalidRequest, ServiceUnavailable) as error:
             status, cause = explanation(error)
-            return await self._list_page(request, {"error": cause, "draft": text}, status)
+            given = {"error": cause, "draft": text}
+            if not version:
+                return await self._list_page(request, given, status)
+            current = await documents.read_document(self._services, *self._addressed(request))
+            return self._document_page(request, current, given | {"earlier_version": version}, status)
+
         partitions = {each.partition for each in written}
-        query = {"container": container, "partition": partitions.pop() if len(partitions) == 1 else ""}
-        raise web.HTTPSeeOther(request.rel_url.with_query(query | {"written": str(len(written))}))
+        partition = partitions.pop() if len(partitions) == 1 else ""
+        listing = url_of(request, "documents", container=container, partition=partition, written=len(written))
+        raise web.HTTPSeeOther(listing)
 
 
 def _example(key: PartitionKey) -> str:

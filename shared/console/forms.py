@@ -1,6 +1,7 @@
 """Parses the console's forms: the filters of a message list, and an operator's edits to a failed message."""
 
 import hashlib
+import re
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Self
@@ -18,6 +19,12 @@ MAX_BODY = 2**20
 def filters_of(values: Mapping[str, object]) -> dict[str, str]:
     """Read the message filters from a query string or form. An empty filter matches every message."""
     return {name: str(values.get(name, "")).strip() for name in ("consumer", "reason", "message_id", "text")}
+
+
+def page_number(query: Mapping[str, str]) -> int:
+    """Read the `page` query parameter. An invalid value gives the first page."""
+    asked = query.get("page", "")
+    return max(int(asked), 1) if re.fullmatch(r"[0-9]{1,6}", asked) else 1
 
 
 async def matching(

@@ -2,8 +2,9 @@
 
 from collections.abc import Mapping
 from dataclasses import dataclass
-from functools import partial
 
+from ..operations.audit.trail import Audit
+from ..operations.environment.services import Services
 from ..operations.pending import Change, Pending
 from ..operations.stuck_work import effects, outbox, sessions
 from ..operations.stuck_work.sessions import steps as session_steps
@@ -67,27 +68,33 @@ OPERATIONS = {
 
 
 def offered(section: str, item: Pending) -> dict[str, Operation]:
-    if item.is_retried:
+    """Return the operations that can work for an item."""
+    if item.is_retried or effects.unresolved(item):
         return {}
-    return {
+    operations = {
         path: operation
         for path, operation in OPERATIONS.items()
         if path.startswith(f"{section}/") and (not operation.states or item.state in operation.states)
     }
+    if item.state == outbox.PARKED and outbox.is_never_sendable(item.stored):
+        del operations["outbox/send"]
+    return operations
 
 
 def resolution(form: Mapping[str, object]) -> Operation:
-    """Build the operation that records whether an external call happened, from the operator's form.
-
-    Raises `InvalidRequest` if the entered result is not JSON.
-    """
+    """Build the operation that records whether an external call happened, from the operator's form."""
     effect, text, correct = str(form.get("effect", "")), str(form.get("result", "")), bool(form.get("correct"))
-    result = None if form.get("answer") == "not-done" else effects.parse_result(text)
+    is_done = form.get("answer") != "not-done"
+
+    async def resolve(services: Services, name: str, audit: Audit | None) -> Pending:
+        result = effects.parse_result(text) if is_done else None
+        return await effects.resolve(services, name, audit, effect=effect, result=result, correct=correct)
+
     return Operation(
         f"{'Correct' if correct else 'Resolve'} {effect}",
-        partial(effects.resolve, effect=effect, result=result, correct=correct),
-        "resolved as done" if result else "resolved as not done",
+        resolve,
+        "resolved as done" if is_done else "resolved as not done",
         f"When the message runs again, the handler receives this result: {text}"
-        if result
+        if is_done
         else "When the message runs again, the call is made again.",
     )

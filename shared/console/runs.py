@@ -6,10 +6,12 @@ from dataclasses import dataclass, field
 from http import HTTPStatus
 
 from ..operations.audit.trail import Audit
-from ..operations.errors import Gaps, InvalidRequest, ServiceUnavailable
+from ..operations.environment.services import Services
+from ..operations.errors import Gaps, InvalidRequest, Misconfigured, ServiceUnavailable
 from ..operations.risks import Risks
 from ..operations.shown import Shown
 from ..operations.steps import Step
+from .previews import Preview
 from .rendering import explanation
 
 _MAX_FINISHED = 100
@@ -27,6 +29,7 @@ class Row:
     diff: Sequence[str] = ()
     next_step: Step | None = None
     partitions: Sequence[str] = ()
+    message_id: str | None = None
 
 
 @dataclass(slots=True)
@@ -36,6 +39,8 @@ class Results:
     rows: list[Row] = field(default_factory=list)
     code: int = HTTPStatus.OK
     error: str = ""
+    can_retry: bool = False
+    """Whether the same action can succeed once the cause of the error is gone."""
     gaps: Gaps = field(default_factory=Gaps)
     progress: tuple[int, int] | None = None
     """The numbers of finished messages and of all messages, if the action reports them."""
@@ -58,21 +63,30 @@ class Plan:
     shows_progress: bool = False
     """Whether the action can take minutes, so that a page shows its progress instead of waiting for its result."""
 
-    async def perform(self, audit: Audit | None, results: Results) -> None:
-        """If the action fails partway, `results` has the error and the rows up to that point."""
-        if audit:
-            audit.accepted = results.risks.accepted
-            audit.warn = results.gaps.warn
+    async def perform(self, services: Services, why: str | None, results: Results) -> None:
+        """Without `why`, it is a dry run. After a failure, `results` has the error and the rows up to that point."""
+        has_begun = False
         try:
+            if why == "":
+                raise InvalidRequest("Enter a reason for the audit trail.")
+            audit = await Audit.begin(services, why, dry_run=why is None)
+            if audit:
+                audit.accepted = results.risks.accepted
+                audit.warn = results.gaps.warn
+
+            has_begun = True
             await self.run(audit, results)
         except (InvalidRequest, ServiceUnavailable) as failure:
             results.code, results.error = explanation(failure)
+            results.can_retry = not has_begun or isinstance(failure, ServiceUnavailable | Misconfigured)
 
 
 @dataclass(frozen=True, slots=True)
 class Run:
     """A confirmed action. It does not depend on the request that started it."""
 
+    preview: Preview
+    why: str
     plan: Plan
     results: Results
     task: asyncio.Task[None]
@@ -81,17 +95,19 @@ class Run:
 class Runs:
     """The running and the latest finished actions of this process, by the ids of their previews."""
 
-    def __init__(self) -> None:
+    def __init__(self, services: Services) -> None:
+        self._services = services
         self._kept: dict[str, Run] = {}
 
     def get(self, id: str) -> Run | None:
         return self._kept.get(id)
 
-    def start(self, id: str, plan: Plan, audit: Audit | None, results: Results) -> Run:
+    def start(self, id: str, preview: Preview, why: str, plan: Plan, results: Results) -> Run:
         finished = [each for each, run in self._kept.items() if run.task.done()]
         for old in finished[:-_MAX_FINISHED]:
             del self._kept[old]
-        self._kept[id] = Run(plan, results, asyncio.create_task(plan.perform(audit, results)))
+        task = asyncio.create_task(plan.perform(self._services, why, results))
+        self._kept[id] = Run(preview, why, plan, results, task)
         return self._kept[id]
 
     async def stop(self) -> None:

@@ -14,7 +14,7 @@ from .dev_session import DevSession
 from .forms import MAX_BODY
 from .pages import Pages
 from .previews import Previews, SavedPreviews
-from .rendering import CommandLine, Renderer
+from .rendering import ROOT, CommandLine, Renderer
 
 _LOOPBACK = "127.0.0.1"
 _LARGEST_FORM = 7 * MAX_BODY
@@ -31,11 +31,12 @@ def site(
     """Build the console's web application. Every route requires authentication."""
     renderer = Renderer(auth, services.target, command_line, app_name)
     application = web.Application(middlewares=[auth.guard, renderer.explained], client_max_size=_LARGEST_FORM)
-    application.add_routes(Pages(services, renderer).routes())
+    application[ROOT] = auth.root
     actions = Actions(services, renderer, previews)
-    application.add_routes(actions.routes())
     application.on_cleanup.append(actions.stop)
-    application.router.add_get("/style.css", _style)
+
+    routes = [*Pages(services, renderer).routes(), *actions.routes(), web.get("/style.css", _style)]
+    application.add_routes(web.route(route.method, auth.root + route.path, route.handler) for route in routes)
     return application
 
 

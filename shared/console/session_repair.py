@@ -42,4 +42,6 @@ def _row(result: Repaired, *, dry_run: bool) -> Row:
         return Row(result.name, "would be repaired" if dry_run else "repaired", detail, next_step=result.next_step)
     outcome = "would stay blocked" if dry_run else "still blocked"
     is_worth_confirming = dry_run and (result.given_up is not None or result.resubmitted > 0)
-    return Row(result.name, outcome, detail, changes=is_worth_confirming, next_step=result.next_step)
+    if is_worth_confirming:  # The next step applies only after this repair, and its result shows it.
+        return Row(result.name, outcome, detail)
+    return Row(result.name, outcome, detail, changes=False, next_step=result.next_step)

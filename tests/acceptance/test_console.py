@@ -43,7 +43,7 @@ async def test_dead_lettered_order_is_edited_and_resubmitted_in_the_browser(stac
             await page.until("document.body?.innerText.includes('1 resubmitted')")
             await desk.until_quiet()
             assert await document_counts(desk, "PG1") == PROCESSED_ONCE
-            await page.goes_to(str(server.make_url("/history").with_query(id="PG1/placed")))
+            await page.goes_to(str(server.make_url(f"{auth.root}/history").with_query(id="PG1/placed")))
             assert "place_order" in await page.until(
                 "document.readyState == 'complete' && document.querySelector('svg')?.textContent"
             )
@@ -54,7 +54,7 @@ async def test_dead_lettered_order_is_edited_and_resubmitted_in_the_browser(stac
 async def test_parked_event_is_edited_and_resubmitted_in_the_console(stack, desk, stream):
     await stream.send("PG2", [("m-PG2", movement_body("m-PG2", "PG2", quantity="much"))])
     await stream.until_read()
-    app, auth = Services.of(function_app.app, Target("the test", stack.services.settings())), Auth()
+    app, auth = Services.of(function_app.app, Target("the test", stack.services.settings())), Auth(root="")
     try:
         async with TestClient(TestServer(site(app, auth))) as client:
             same_origin = {"Origin": str(client.make_url("/")).rstrip("/")}

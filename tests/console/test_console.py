@@ -33,7 +33,7 @@ class Operator:
     """Sends requests as the operator's browser would."""
 
     def __init__(self) -> None:
-        self.auth = Auth()
+        self.auth = Auth(root="")
 
     async def sign_in(self, client: TestClient[Any, Any]) -> None:
         """Sign in with the token from the URL that the console prints at startup."""

@@ -43,7 +43,7 @@ async def test_the_overviews_buttons_repair_a_whole_group(hotel, console):  # no
         form = re.search(f'<form method="post" action="{path}">.*?</form>', await console.get("/"), re.DOTALL)[0]
         fields = [(name, html.unescape(value)) for name, value in re.findall(r'name="(\w+)" value="([^"]*)"', form)]
         origin = {"Origin": str(console.client.make_url("/").origin())}
-        preview = await console.client.post(path, data=fields, headers=origin)
+        preview = await console.client.post(console.auth.root + path, data=fields, headers=origin)
         await console.confirm(await preview.text())
         assert "doubt" not in await console.get("/")
     assert hotel.counts() == (2, 0)

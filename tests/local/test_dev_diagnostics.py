@@ -91,11 +91,12 @@ class Browser:
     def __init__(self, link):
         self.origin = link.partition("/?")[0]
         self._opener = urllib.request.build_opener(urllib.request.HTTPCookieProcessor())
-        self._opener.open(link, timeout=TIMEOUT_SECONDS).close()
+        with self._opener.open(link, timeout=TIMEOUT_SECONDS) as signed_in:
+            self._root = signed_in.headers["Refresh"].partition("url=")[2].removesuffix("/")
 
     def open(self, path, **form):
         data = urlencode(form).encode() if form else None
-        request = urllib.request.Request(self.origin + path, data, {"Origin": self.origin})  # noqa: S310
+        request = urllib.request.Request(self.origin + self._root + path, data, {"Origin": self.origin})  # noqa: S310
         with self._opener.open(request, timeout=TIMEOUT_SECONDS) as response:
             return response.read().decode()
 

@@ -206,7 +206,7 @@ def console_requests():
     """Return the method and path of each route, with each alternative that its pattern has."""
     requests = {f"POST /{path}" for path in OPERATIONS}
     services = Services.of(import_module(APP.partition(":")[0]).app, Target("the test", {}))
-    for route in site(services, Auth()).router.routes():
+    for route in site(services, Auth(root="")).router.routes():
         if route.method == "HEAD":
             continue
         paths = [route.resource.canonical]
@@ -248,7 +248,9 @@ async def request(hotel, console, row, name, *, previews=False):
     method, path = row.request.format(name).split()
     origin = {"Origin": str(console.client.make_url("/").origin())}
     form = {"token": console.auth.form_token, "name": name, "effect": "charge", "answer": "not-done"}
-    response = await console.client.request(method, path, data=form if method == "POST" else None, headers=origin)
+    response = await console.client.request(
+        method, console.auth.root + path, data=form if method == "POST" else None, headers=origin
+    )
     page = await response.text()
     if 'name="plan"' in page and not previews:
         await console.confirm(page)

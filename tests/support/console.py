@@ -12,20 +12,25 @@ from shared.console.server import site
 
 
 class Console:
-    """An HTTP client for the console. It asserts that every page shows which environment the console acts on."""
+    """An HTTP client for the console. It asserts that every page shows which environment the console acts on.
+
+    It adds the secret path to each request, and removes it from each page after checking that all links have it.
+    """
 
     def __init__(self, client, auth):
         self.client, self.auth = client, auth
 
     async def get(self, path, status=200):
-        return await self._text(await self.client.get(path), status)
+        return await self._text(await self.client.get(self.auth.root + path), status)
 
     async def follow(self, page, words):
         return await self.get(html.unescape(re.search(f'href="([^"]+)">{words}', page)[1]))
 
     async def post(self, path, status=200, **form):
         origin = {"Origin": str(self.client.make_url("/").origin())}
-        response = await self.client.post(path, data={"token": self.auth.form_token, **form}, headers=origin)
+        response = await self.client.post(
+            self.auth.root + path, data={"token": self.auth.form_token, **form}, headers=origin
+        )
         return await self._text(response, status)
 
     async def confirm(self, preview, status=200):
@@ -40,7 +45,8 @@ class Console:
     async def _text(self, response, status):
         text = await response.text()
         assert (response.status, "Target: the test (" in text) == (status, True), text
-        return text
+        assert not re.findall(f'(?:href|action)="(?!{self.auth.root}/|#)[^"]*"', text)
+        return text.replace(self.auth.root, "")
 
 
 def value_of(field, page):

@@ -97,19 +97,31 @@ async def read_document(services: Services, container: str, partition: str, id: 
     return _as_handler_sees(document) if document else None
 
 
-async def list_documents(services: Services, container: str, partition: str | None, limit: int, gaps: Gaps) -> Listing:
-    """Return the first `limit` documents that the database finds in a partition, or in the whole container."""
+async def list_documents(
+    services: Services, container: str, partition: str | None, limit: int, gaps: Gaps, skip: int = 0
+) -> Listing:
+    """Return the first `limit` documents that the database finds in a partition, or in the whole container.
+
+    The first `skip` documents are left out. If nothing has the partition, it is tried without its outer spaces.
+    """
     found: list[Listed] = []
+    seen = 0
     try:
         async with asyncio.timeout(_SEARCH_SECONDS), aclosing(services.queries(container).scan(partition)) as scan:
             async for stored in scan:
-                if document := _as_handler_sees(document_of(stored.body, etag="")):
+                document = _as_handler_sees(document_of(stored.body, etag=""))
+                seen += document is not None
+                if document and seen > skip:
                     found.append(Listed(stored.partition, stored.id, document))
                 if len(found) > limit:
                     break
     except TimeoutError:
         advice = "Name a partition." if partition is None else "Get a document by its id."
         gaps.note(f"The search was stopped after {_SEARCH_SECONDS:g} s, so there may be more documents. {advice}")
+
+    stripped = partition and partition.strip()
+    if not seen and stripped and stripped != partition:
+        return await list_documents(services, container, stripped, limit, gaps, skip)
     return Listing(sorted(found[:limit], key=lambda each: (each.partition, each.id)), len(found) > limit)
 
 

@@ -105,4 +105,5 @@ def _discarded(message: FailedMessage, processed: Collection[str]) -> Result:
 
 def _subject(declared: Declared | None, message: OpenMessage) -> Subject:
     failed = message.failed
-    return Subject(failed.name, failed.message_id, terms_of(declared, message), snapshot(message), failed.partitions)
+    terms = terms_of(declared, message)
+    return Subject(failed.name, failed.message_id, terms, snapshot(message), failed.partitions, failed.failure)

@@ -197,7 +197,7 @@ class PoisonRepair:
             original = snapshot(message.opened) | {"encoded_text": message.text}
             if self.edit:
                 original["diff"] = result.diff
-        return Subject(failed.name, failed.message_id, failed.aliases, original)
+        return Subject(failed.name, failed.message_id, failed.aliases, original, failure=failed.failure)
 
 
 async def _discard(receiver: PoisonReceiver, message: Poisoned) -> str | None:

@@ -2,7 +2,7 @@
 
 from collections import defaultdict
 from collections.abc import Iterable, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from datetime import datetime
 from heapq import heapify, heappop, heappush
 
@@ -22,7 +22,7 @@ class Event:
     """Everything that is known about the event, with its ids and hashes."""
     message_id: str = ""
     sends: str = ""
-    """For a `published` event, the id of the outgoing message."""
+    """For a `published` or `sent` event, the id of the outgoing message."""
     failed: bool = False
     summary: str = ""
     """A short form of `text` that begins with the cause or result. The default is `text`."""
@@ -30,6 +30,8 @@ class Event:
     """If false, nothing recorded when the event happened, and `at` only places it among the others."""
     partition: str = ""
     """Empty for an event from the logs, which name no partition. Another partition can have the same message id."""
+    is_listed: bool = field(default=False, repr=False)
+    """Whether the message is still among the dead letters or the parked events."""
 
     def __post_init__(self) -> None:
         object.__setattr__(self, "summary", shortened(self.summary or self.text))

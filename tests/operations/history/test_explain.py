@@ -83,7 +83,7 @@ async def printed(app: Any) -> str:
 
 async def shown(app: Any) -> str:
     """Return the HTML of the order's history page in the console."""
-    auth = Auth()
+    auth = Auth(root="")
     async with TestClient(TestServer(site(app.services, auth))) as client:
         await client.get("/style.css", params={"token": auth.token or ""})
         return await (await client.get("/history", params={"id": ORDER_ID})).text()
