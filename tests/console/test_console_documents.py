@@ -8,8 +8,10 @@ import pytest
 from aiohttp.test_utils import TestClient, TestServer
 
 from shared.console.server import site
+from shared.operations.database import seeding
 from shared.operations.database.documents import read_document
 from shared.operations.environment.target import Target
+from tests.support.console import value_of
 
 from .test_console import Operator
 
@@ -66,6 +68,63 @@ async def test_a_refused_form_keeps_what_was_typed(client, operator):
     response = await operator.posts(client, FORM, documents='{"id": "a"}')
     text = await response.text()
     assert (response.status, "Nothing was written" in text, form_text(text)) == (409, True, '{"id": "a"}')
+
+
+def editor_of(text):
+    """Return the address and the version with which a document's page saves."""
+    address = html.unescape(re.search('method="post" action="([^"]+)"', text)[1])
+    return address, value_of("version", text)
+
+
+async def test_a_change_between_the_check_and_the_write_is_a_conflict(hotel, client, operator, monkeypatch):
+    address, version = editor_of(await page(client, TOTAL))
+    commit = seeding._commit
+
+    async def after_a_handler(*arguments):
+        await hotel.deliver(b'{"customer": "c1", "version": 2}', "later", "customers")
+        return await commit(*arguments)
+
+    monkeypatch.setattr(seeding, "_commit", after_a_handler)
+    response = await operator.posts(client, address, version=version, documents='{"id": "total", "customer": "c1"}')
+
+    assert response.status == 409
+    assert (await read_document(hotel.services, "customers", "c1", "total"))["cents"] == 1_000
+
+
+async def test_a_document_that_was_not_opened_is_not_replaced(hotel, client, operator):
+    response = await operator.posts(client, FORM, documents='{"id": "total", "customer": "c1"}')
+
+    assert response.status == 409
+    assert (await read_document(hotel.services, "customers", "c1", "total"))["cents"] == 500
+
+
+async def test_invalid_json_returns_to_the_editor_which_can_then_save(hotel, client, operator):
+    address, version = editor_of(await page(client, TOTAL))
+    refused = await (await operator.posts(client, address, version=version, documents='{"id": ')).text()
+    assert (form_text(refused), "<table" in refused) == ('{"id": ', False)
+
+    address, version = editor_of(refused)
+    await operator.posts(client, address, version=version, documents='{"id": "total", "customer": "c1", "cents": 7}')
+    assert (await read_document(hotel.services, "customers", "c1", "total"))["cents"] == 7
+
+
+@pytest.mark.parametrize("container", ["customers", "accounts"])
+async def test_the_pages_of_a_container_list_each_document_once(client, operator, monkeypatch, container):
+    monkeypatch.setattr("shared.console.documents._LIMIT", 2)
+    ids = [f"note-{number}" for number in range(5)]
+    added = json.dumps([{"id": id, "customer": "c2"} for id in ids])
+    pages = [await (await operator.posts(client, f"/documents?container={container}", documents=added)).text()]
+
+    while following := re.search('rel="next" href="([^"]+)"', pages[-1]):
+        pages.append(await page(client, html.unescape(following[1])))
+
+    assert (len(pages), sorted(re.findall(r">(note-\d)<", "".join(pages)))) == (3, ids)
+
+
+@pytest.mark.parametrize("customer", [" c3 ", "c3"], ids=["in the partition", "pasted with it"])
+async def test_a_partition_is_found_with_outer_spaces(client, operator, customer):
+    await operator.posts(client, FORM, documents=json.dumps({"id": "note", "customer": customer}))
+    assert ">note<" in await page(client, f"{FORM}&partition=%20c3%20")
 
 
 async def test_the_form_needs_its_token(hotel, client, operator):

@@ -29,6 +29,18 @@ class Browser:
         """Start loading the URL `address` in the tab."""
         await self._call("Page.navigate", url=address)
 
+    async def reloads(self) -> None:
+        """Start loading the page again. If it is the response to a form, that form is submitted again."""
+        await self._call("Page.reload")
+
+    async def shows(self, words: str) -> None:
+        """Wait for a page that has loaded completely, and whose text contains these words."""
+        await self.until(f"document.readyState == 'complete' && document.body.innerText.includes({words!r})")
+
+    async def reads(self, name: str) -> str:
+        """Wait for the form field with this name to have a value, and return it."""
+        return str(await self.until(f"document.querySelector('[name={name}]:not([type=hidden])').value"))
+
     async def emulates(self, width: int, scheme: str = "light", height: int = 800) -> None:
         """Emulate a window of this size and colour scheme."""
         await self._call(

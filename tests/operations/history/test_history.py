@@ -189,7 +189,7 @@ async def test_a_correlation_id_finds_the_whole_history(hotel):
     name = await reject(hotel, booking("7", fault="Declined"), correlation_id="checkout-1")
     assert await labels(hotel, "checkout-1") == ["effect charge", "Refused", "dead-lettered"]
     await hotel.cli.json("dead-letters", "discard", name, *WHY)
-    assert await labels(hotel, "checkout-1") == ["effect charge", "Refused", "Discarded"]
+    assert await labels(hotel, "checkout-1") == ["effect charge", "Refused", "dead-lettered", "Discarded"]
 
 
 async def test_an_incomplete_search_is_reported_only_for_a_container_that_is_too_large(hotel, monkeypatch):
@@ -259,7 +259,9 @@ def test_the_advice_that_version_0_13_0_stored_is_dropped_from_a_cause(cause, ad
 
 
 def test_the_advice_for_another_request_is_dropped_from_a_cause():
-    assert cause_of(other_request("charge", "k", ["cents"]).description).endswith("Nothing was committed.")
+    assert cause_of(other_request("charge", "k", ["cents"], is_explicit=False).description).endswith(
+        "Nothing was committed."
+    )
 
 
 def test_events_that_are_linked_in_a_cycle_are_all_kept():

@@ -1,0 +1,163 @@
+"""Outgoing messages that the Service Bus stand-in refuses are listed, repaired and explained in the console."""
+
+# Tests take the imported fixtures as arguments.
+# ruff: noqa: F811
+
+import html
+import re
+from datetime import UTC, datetime, timedelta
+
+import aiohttp
+import pytest
+from pydantic import BaseModel
+
+from shared.app import IdempotentApp, Topology
+from shared.idempotency import Delete, Replace, UnitOfWork, WhenRefused
+from shared.operations.stuck_work import outbox
+from tests.support.console import console  # noqa: F401
+from tests.support.relaying import unsent_in
+
+APP = f"{__name__}:app"
+app = IdempotentApp(database="post", topology=Topology())
+senders = app.container("senders", partition_key="/sender")
+DESTINATIONS = {"ledger": app.queue("ledger", when_refused=WhenRefused.KEY_WAITS), "mail": app.queue("mail")}
+TOO_LARGE = "amqp:link:message-size-exceeded"
+
+
+class Letter(BaseModel):
+    sender: str
+    to: str
+    subject: str = "Greeting"
+    chosen_id: str | None = None
+
+
+@app.on_queue("letters", container=senders, partition="sender", publishes=list(DESTINATIONS.values()))
+async def letters(letter: Letter, work: UnitOfWork) -> None:
+    body = {"text": f"<{letter.subject}> in private"}
+    work.publish(DESTINATIONS[letter.to].message(body, subject=letter.subject, message_id=letter.chosen_id))
+
+
+async def refuse(hotel, entity, condition, status=200):
+    url = f"http://127.0.0.1:{hotel.bus.control_port}/sends/refuse"
+    async with aiohttp.request("POST", url, json={"entity": entity, "condition": condition}) as response:
+        assert response.status == status
+
+
+async def relay(hotel):
+    runtime = hotel.services.runtime
+    await runtime.relays["senders"].relay(await unsent_in(runtime.stores["senders"]), patience=10)
+
+
+async def publish(hotel, id, **fields):
+    """Process a letter, and return the outbox document's entry."""
+    store = hotel.services.runtime.stores["senders"]
+    before = {entry.id for entry in await unsent_in(store)}
+    await hotel.deliver(Letter(**fields).model_dump_json().encode(), id, "letters")
+    [entry] = [each for each in await unsent_in(store) if each.id not in before]
+    return entry
+
+
+async def events_of(hotel, id):
+    return (await hotel.cli.json("explain", id))["events"]
+
+
+async def test_a_refused_message_is_listed_at_once_and_those_behind_it_name_it(hotel, console, monkeypatch):
+    await refuse(hotel, "ledger", "amqp:not-allowed")
+    first = await publish(hotel, "in-1", sender="ann", to="ledger")
+    await relay(hotel)
+    [refused] = await outbox.find(hotel.services)
+    assert (refused.name, refused.state) == (first.message.message_id, outbox.REFUSED)
+
+    await refuse(hotel, "ledger", None)
+    await publish(hotel, "in-2", sender="ann", to="ledger", subject="Second")
+    await publish(hotel, "in-3", sender="bob", to="ledger", subject="Other partition")
+    await publish(hotel, "in-4", sender="ann", to="mail", subject="Other destination")
+    with monkeypatch.context() as later:
+        later.setattr(outbox, "_LATE_AFTER", timedelta(minutes=-1))
+        behind = [item for item in await outbox.find(hotel.services) if refused.name in item.description]
+    assert [(item.partition, item.owner) for item in behind] == [("ann", "ledger")]
+    assert (await hotel.cli(*behind[0].next_step.arguments)).code == 0
+
+    await console.press("/outbox/give-up")
+    await relay(hotel)
+    assert sorted(message.subject for message in await hotel.queued("ledger")) == ["Other partition", "Second"]
+
+
+async def test_a_message_that_is_too_large_shows_its_subject_and_body_and_cannot_be_sent(hotel, console):
+    await refuse(hotel, "mail", TOO_LARGE)
+    for subject in ("Invoice", "Reminder"):
+        await publish(hotel, f"in-{subject}", sender="ann", to="mail", subject=subject)
+    await relay(hotel)
+
+    page = await console.get("/outbox")
+    assert re.findall(r"Subject</dt><dd>(\w+)", page) == ["Invoice", "Reminder"]
+    assert ("/outbox/send" in page, "in private" in page) == (False, False)
+
+    opened = await console.follow(page, "Show body")
+    assert re.findall(r"&lt;(\w+)&gt; in private", opened) == ["Invoice"]
+    link = html.unescape(re.search('href="([^"]+)">Download', opened)[1])
+    assert b"<Invoice> in private" in await (await console.client.get(console.auth.root + link)).read()
+
+
+async def test_the_history_shows_the_refusal_and_the_discard_by_either_id(hotel, console):
+    await refuse(hotel, "mail", TOO_LARGE)
+    entry = await publish(hotel, "in-1", sender="ann", to="mail")
+    await relay(hotel)
+    await console.press("/outbox/discard")
+
+    for id in ("in-1", entry.message.message_id):
+        events = await events_of(hotel, id)
+        assert [event["what"] for event in events] == ["processed", "refused", "Discarded"]
+        assert "TooLarge" in events[1]["summary"]
+
+
+async def test_a_message_is_shown_as_sent_after_its_repair(hotel, console):
+    await refuse(hotel, "mail", "amqp:not-allowed")
+    entry = await publish(hotel, "in-1", sender="ann", to="mail")
+    await relay(hotel)
+    await refuse(hotel, "mail", None)
+    await console.confirm(await console.post("/outbox/send", name=entry.message.message_id))
+    await relay(hotel)
+
+    labels = [event["what"] for event in await events_of(hotel, "in-1")]
+    assert labels == ["processed", "published", "refused", "send", "sent", "waiting"]
+
+
+async def test_a_message_that_was_sent_late_has_the_time_of_its_sending(hotel):
+    entry = await publish(hotel, "in-1", sender="ann", to="mail")
+    sent_at = datetime.now(UTC) + timedelta(minutes=7)
+    await hotel.services.runtime.stores["senders"].commit("ann", [Replace(entry.id, entry.sent(sent_at), entry.etag)])
+
+    *_, last = await events_of(hotel, "in-1")
+
+    assert (last["what"], datetime.fromisoformat(last["at"])) == ("sent", sent_at)
+
+
+@pytest.mark.parametrize("chosen_id", [None, "receipt-12"])
+async def test_the_id_of_a_sent_message_finds_its_cause(hotel, chosen_id):
+    entry = await publish(hotel, "in-1", sender="ann", to="mail", chosen_id=chosen_id)
+    await publish(hotel, "in-2", sender="bob", to="mail")
+    await relay(hotel)
+
+    events = await events_of(hotel, entry.message.message_id)
+
+    expected = [("processed", "in-1"), ("published", "in-1"), ("waiting", entry.message.message_id)]
+    assert [(event["what"], event["message_id"]) for event in events] == expected
+
+
+async def test_a_parked_message_is_found_after_its_marker_has_expired(hotel, console):
+    await refuse(hotel, "mail", TOO_LARGE)
+    entry = await publish(hotel, "in-1", sender="ann", to="mail")
+    await relay(hotel)
+    store = hotel.services.runtime.stores["senders"]
+    marker = await store.read("ann", f"marker-{entry.key}")
+    await store.commit("ann", [Delete(marker.id, marker.etag)])
+
+    history = await console.follow(await console.get("/outbox"), entry.message.message_id)
+
+    assert "refused: TooLarge" in history
+
+
+@pytest.mark.parametrize(("entity", "condition"), [("nowhere", TOO_LARGE), (7, TOO_LARGE), ("mail", 7), ("mail", "")])
+async def test_the_stand_in_rejects_an_invalid_request_to_refuse(hotel, entity, condition):
+    await refuse(hotel, entity, condition, 400)
