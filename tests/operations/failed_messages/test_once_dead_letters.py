@@ -148,7 +148,10 @@ async def test_explain_finds_the_message_by_its_key_before_and_after_it_is_disca
     await clinic.fail("visits")
     assert [each["what"] for each in (await clinic.cli.json("explain", "A3"))["events"]] == ["dead-lettered"]
     await clinic.cli.json("dead-letters", "discard", "visits:1", *WHY)
-    assert [each["what"] for each in (await clinic.cli.json("explain", "A3"))["events"]] == ["Discarded"]
+    assert [each["what"] for each in (await clinic.cli.json("explain", "A3"))["events"]] == [
+        "dead-lettered",
+        "Discarded",
+    ]
 
 
 async def test_a_copy_keeps_an_id_that_may_be_its_key(clinic):

@@ -266,4 +266,4 @@ async def test_explain_shows_that_a_message_was_given_up(hotel):
     await session.work()
 
     history = await hotel.cli.json("explain", "m0")
-    assert [event["what"] for event in history["events"]] == ["Resubmitted", "give up"]
+    assert [event["what"] for event in history["events"]] == ["dead-lettered", "Resubmitted", "give up"]
