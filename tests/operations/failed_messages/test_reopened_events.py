@@ -52,7 +52,7 @@ async def test_the_history_has_the_discard_before_the_new_rejection(hotel):
     await hotel.cli.json("parked", "discard", "e1", *WHY)
     await post(hotel)
     events = (await hotel.cli.json("explain", "e1"))["events"]
-    assert [each["what"] for each in events] == ["Discarded", "parked"]
+    assert [each["what"] for each in events] == ["parked", "Discarded", "parked"]
 
 
 async def test_after_an_edited_resubmission_the_first_advice_is_to_discard(hotel, tmp_path):
