@@ -17,7 +17,8 @@ from ...stores import table_rows
 from ...stores.items import RELAY_LIMITS, Intake, Limits
 from ..environment.services import Services
 from ..errors import InvalidRequest
-from .documents import key_of
+from ..shown import CHANGED, Shown, version_of
+from .documents import key_of, read_document
 
 MAX_BYTES = 4 * 1024 * 1024
 """The largest input. It leaves room for the indentation of a document at the Cosmos DB limit of 2 MiB."""
@@ -32,11 +33,18 @@ class Written:
     replaced: bool
 
 
-async def put_documents(services: Services, container: str, content: bytes, name: str = "The input") -> list[Written]:
+def place_of(partition: str, id: str) -> str:
+    """Return the key under which `Shown` has a document's version, which is `version_of` its fields."""
+    return version_of(partition, id)
+
+
+async def put_documents(
+    services: Services, container: str, content: bytes, name: str = "The input", shown: Shown | None = None
+) -> list[Written]:
     """Create or replace the documents in `content`, a JSON object or an array of them. Errors call it `name`.
 
     All are checked before the first is written. An entity keeps its marker. Raises `InvalidRequest` for a deployed
-    environment, before any request is sent.
+    environment, before any request is sent. With `shown`, only a document that is still as shown is replaced.
     """
     if services.target.is_deployed:
         raise InvalidRequest(
@@ -51,11 +59,11 @@ async def put_documents(services: Services, container: str, content: bytes, name
             partition, id = place = _place(document, key)
             if places.setdefault(place, document) is not document:
                 raise ValueError(f"An earlier document has the same partition and the id {id!r}. Remove one of them.")
-            prepared.append((partition, document, await _prepare(services, container, partition, document)))
+            prepared.append((partition, document, await _prepare(services, container, partition, document, shown)))
     written: list[Written] = []
     for partition, document, operations in prepared:
         try:
-            written.append(await _commit(services, container, partition, document, operations))
+            written.append(await _commit(services, container, partition, document, operations, shown))
         except (CommitConflict, ValueError, Rejection) as error:
             raise InvalidRequest(
                 f"Wrote {len(written):,} of {len(documents):,} documents. Document {document['id']!r} violates a unique"
@@ -99,7 +107,9 @@ def _place(document: object, key: PartitionKey) -> tuple[str, str]:
     return key.of(document), id
 
 
-async def _prepare(services: Services, container: str, partition: str, document: dict[str, Any]) -> list[Operation]:
+async def _prepare(
+    services: Services, container: str, partition: str, document: dict[str, Any], shown: Shown | None
+) -> list[Operation]:
     """Return what a handler would commit after `get` and `upsert`. Raises `ValueError` or `Rejection`."""
     store = services.runtime.stores[container]
     declarations = services.runtime.declarations
@@ -109,6 +119,8 @@ async def _prepare(services: Services, container: str, partition: str, document:
     work = Documents(store, partition, None)
     async with services.calling(Service.COSMOS):
         stored = await work.get(document["id"])
+    if shown is not None:  # The commit depends on the ETag of the read above, so a later change is noticed too.
+        await _require_as_shown(services, container, partition, document["id"], shown)
     with ReportingTo(Mistakes(strict=True)):  # A likely mistake here would cost a marker.
         work.upsert(document)
     if not all(matches(each, {}) for each in (document, stored) if each):
@@ -117,8 +129,23 @@ async def _prepare(services: Services, container: str, partition: str, document:
     return work.operations
 
 
+async def _require_as_shown(services: Services, container: str, partition: str, id: str, shown: Shown) -> None:
+    current = await read_document(services, container, partition, id)
+    expected = shown.get(place_of(partition, id))
+    name = f"Document {id!r} in partition {partition}"
+    if expected is None and current:
+        raise InvalidRequest("already exists, so it was left as it is.", advice="Open it to edit it.", name=name)
+    if expected is not None and expected != version_of(current):
+        raise InvalidRequest(CHANGED, name=name)
+
+
 async def _commit(
-    services: Services, container: str, partition: str, document: dict[str, Any], operations: list[Operation]
+    services: Services,
+    container: str,
+    partition: str,
+    document: dict[str, Any],
+    operations: list[Operation],
+    shown: Shown | None,
 ) -> Written:
     attempt = 1
     while True:
@@ -129,4 +156,4 @@ async def _commit(
         except CommitConflict:
             if (attempt := attempt + 1) > _ATTEMPTS:
                 raise
-        operations = await _prepare(services, container, partition, document)
+        operations = await _prepare(services, container, partition, document, shown)
