@@ -16,7 +16,8 @@ from ...stores import table_rows
 from ...stores.items import RELAY_LIMITS, Intake, Limits
 from ..environment.services import Services
 from ..errors import InvalidRequest
-from .documents import key_of
+from ..shown import CHANGED, Shown, version_of
+from .documents import key_of, read_document
 
 MAX_BYTES = 4 * 1024 * 1024
 """The largest input. It leaves room for the indentation of a document at the Cosmos DB limit of 2 MiB."""
@@ -31,11 +32,18 @@ class Written:
     replaced: bool
 
 
-async def put_documents(services: Services, container: str, content: bytes, name: str = "The input") -> list[Written]:
+def place_of(partition: str, id: str) -> str:
+    """Return the key under which `Shown` has a document's version, which is `version_of` its fields."""
+    return version_of(partition, id)
+
+
+async def put_documents(
+    services: Services, container: str, content: bytes, name: str = "The input", shown: Shown | None = None
+) -> list[Written]:
     """Create or replace the documents in `content`, a JSON object or an array of them. Errors call it `name`.
 
     All are checked before the first is written. An entity keeps its marker. Raises `InvalidRequest` for a deployed
-    environment, before any request is sent.
+    environment, before any request is sent. With `shown`, only a document that is still as shown is replaced.
     """
     if services.target.is_deployed:
         raise InvalidRequest(
@@ -50,11 +58,11 @@ async def put_documents(services: Services, container: str, content: bytes, name
             partition, id = place = _place(document, key)
             if places.setdefault(place, document) is not document:
                 raise ValueError(f"An earlier document has the same partition and the id {id!r}. Remove one of them.")
-            prepared.append((partition, document, await _prepare(services, container, partition, document)))
+            prepared.append((partition, document, await _prepare(services, container, partition, document, shown)))
     written: list[Written] = []
     for partition, document, operations in prepared:
         try:
-            written.append(await _commit(services, container, partition, document, operations))
+            written.append(await _commit(services, container, partition, document, operations, shown))
         except (CommitConflict, ValueError, Rejection) as error:
             raise InvalidRequest(
                 f"Wrote {len(written):,} of {len(documents):,} documents. Document {document['id']!r} violates a unique"
@@ -98,7 +106,9 @@ def _place(document: object, key: PartitionKey) -> tuple[str, str]:
     return key.of(document), id
 
 
-async def _prepare(services: Services, container: str, partition: str, document: dict[str, Any]) -> list[Operation]:
+async def _prepare(
+    services: Services, container: str, partition: str, document: dict[str, Any], shown: Shown | None
+) -> list[Operation]:
     """Return what a handler would commit after `get` and `upsert`. Raises `ValueError` or `Rejection`."""
     store = services.runtime.stores[container]
     declarations = services.runtime.declarations
@@ -108,6 +118,8 @@ async def _prepare(services: Services, container: str, partition: str, document:
     work = Documents(store, partition, None)
     async with services.calling(Service.COSMOS):
         stored = await work.get(document["id"])
+    if shown is not None:  # The commit depends on the ETag of the read above, so a later change is noticed too.
+        await _require_as_shown(services, container, partition, document["id"], shown)
     work.upsert(document)
     if not all(matches(each, {}) for each in (document, stored) if each):
         raise ValueError("The library tracks a version or a session in a document with this id. Use another id.")
@@ -115,8 +127,23 @@ async def _prepare(services: Services, container: str, partition: str, document:
     return work.operations
 
 
+async def _require_as_shown(services: Services, container: str, partition: str, id: str, shown: Shown) -> None:
+    current = await read_document(services, container, partition, id)
+    expected = shown.get(place_of(partition, id))
+    name = f"Document {id!r} in partition {partition}"
+    if expected is None and current:
+        raise InvalidRequest("already exists, so it was left as it is.", advice="Open it to edit it.", name=name)
+    if expected is not None and expected != version_of(current):
+        raise InvalidRequest(CHANGED, name=name)
+
+
 async def _commit(
-    services: Services, container: str, partition: str, document: dict[str, Any], operations: list[Operation]
+    services: Services,
+    container: str,
+    partition: str,
+    document: dict[str, Any],
+    operations: list[Operation],
+    shown: Shown | None,
 ) -> Written:
     attempt = 1
     while True:
@@ -127,4 +154,4 @@ async def _commit(
         except CommitConflict:
             if (attempt := attempt + 1) > _ATTEMPTS:
                 raise
-        operations = await _prepare(services, container, partition, document)
+        operations = await _prepare(services, container, partition, document, shown)
