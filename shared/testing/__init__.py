@@ -1,7 +1,7 @@
 """Runs an app in memory for tests. `Harness` runs scenarios; `verify` finds races and faults that break a handler."""
 
 from .harness import Harness
-from .messages import EffectCall, Message, PublishedMessage, RejectedMessage, Request, Response, Tick
+from .messages import EffectCall, Message, PublishedMessage, RejectedMessage, Request, Response, Tick, UnfinishedStep
 from .report import LikelyMistakeWarning
 from .verifier.invariant import Invariant, Run
 from .verifier.verification import Verification, verify
@@ -18,6 +18,7 @@ __all__ = [
     "Response",
     "Run",
     "Tick",
+    "UnfinishedStep",
     "Verification",
     "verify",
 ]

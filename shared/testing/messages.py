@@ -69,12 +69,28 @@ class Tick:
     due: datetime | None = None
     """The time at which the timer fires. The simulated clock is moved forward to it.
 
-    It defaults to the most recent occurrence of the timer's `every=` interval, or to now if it has no interval.
+    It defaults to the latest scheduled time, or to now for a timer with `due=`.
     """
 
     def __post_init__(self) -> None:
         if self.due and self.due.utcoffset() is None:
             raise ValueError("The due time of a timer needs a time zone. Pass tzinfo=UTC.")
+
+
+@dataclass(frozen=True, slots=True)
+class UnfinishedStep:
+    """A scheduled time that a timer has not finished in one partition."""
+
+    timer: str
+    """The `name` given to `on_timer`."""
+    due: datetime
+    """The scheduled time."""
+    step: str
+    """The partition, or an empty string if the timer has no `for_each=`."""
+    state: str
+    """`failing` if it is retried, or else `rejected` or `held`. A failing or held step delays its partition."""
+    cause: str
+    """The reason for a rejection, or the exception's class."""
 
 
 type Input = Message | Request | Tick

@@ -11,10 +11,9 @@ import pytest
 from azure.functions.servicebus import ServiceBusMessage as TriggerMessage
 from azure.servicebus import ServiceBusMessage
 
-from shared.app import IdempotentApp
+from shared.app import Every, IdempotentApp
 from shared.idempotency import Claims, Delivery, Effect, Holding, Occurrence, TransientFailure, UnitOfWork
 from shared.operations.status import backlog
-from shared.transports.timer import Every
 from tests.support.console import console_for
 
 APP = f"{__name__}:current_app"

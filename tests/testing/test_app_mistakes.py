@@ -23,7 +23,7 @@ from idempotent_consumers.app import DeclarationError, StripeSignature
 from idempotent_consumers.testing import Harness, Request, verify
 from pydantic import BaseModel, Field, create_model, model_validator
 
-from shared.transports.timer import Every
+from shared.app import Every
 
 from .apps import add, bank, body, deposit, queue_app
 

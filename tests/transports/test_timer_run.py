@@ -22,7 +22,7 @@ from shared.idempotency import (
 )
 from shared.stores.memory import MemoryStore
 from shared.transports import timer_run
-from shared.transports.timer import CatchUpConsumer, catch_up
+from shared.transports.timers.due import CatchUpConsumer, catch_up
 from tests.support.consumers import build_consumer
 from tests.support.counter import DAY
 from tests.support.effect_bench import START, LoopClock, run_virtually

@@ -23,7 +23,8 @@ from shared.operations.environment.services import Services
 from shared.operations.environment.target import Target
 from shared.operations.status import backlog, problems
 from shared.transports.resubmission import as_first_sent
-from shared.transports.timer import OccurrenceRejected, catch_up
+from shared.transports.timers.due import catch_up
+from shared.transports.timers.firing import OccurrenceRejected
 from tests.operations.incident_app import app, causes, fees_charged, guide
 from tests.operations.status.test_live import World
 from tests.support.console import console_for

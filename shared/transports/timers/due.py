@@ -1,4 +1,4 @@
-"""Fits the occurrences of a timer's `due=` into one invocation, and reports what does not fit.
+"""Runs the occurrences that a timer's `due=` yields, as far as they fit into one invocation.
 
 At `functionTimeout` the host kills the worker, which leaves a running external call in doubt. The deadline of the
 handlers cannot prevent that, because it neither cancels a call nor applies to a duplicate. So before each step and
@@ -8,22 +8,29 @@ A run that has done 1,000 steps may return with work left, because that is how a
 uses all its time, and fails if that is not enough.
 """
 
-import copy
-from collections.abc import Iterator
-from contextlib import contextmanager
+from collections.abc import AsyncGenerator, Callable, Iterator
+from contextlib import aclosing, contextmanager, nullcontext, suppress
+from dataclasses import dataclass
+from datetime import datetime
 from enum import Enum, auto
+from functools import partial
 
-from ..idempotency import (
+from ...idempotency import (
     DeduplicationKey,
     Delivery,
     DeliveryEnded,
     Duplicate,
     IdempotentConsumer,
+    Occurrence,
     Outcome,
     Processed,
     TransientFailure,
 )
-from ..idempotency.errors import RunTooLong
+from ...idempotency.effects.scope import around_calls
+from ...idempotency.errors import RunTooLong
+from .firing import PATIENCE, raise_unless_finished
+from .lease import Holder
+from .record import Record
 
 _ENOUGH_STEPS = 1_000
 _USABLE_SHARE = 0.8
@@ -36,14 +43,75 @@ _MAX_STEPS_WITHOUT_DEADLINE = 10_000
 """Ends such a run within seconds under `Harness`, whose clock does not advance."""
 
 
+@dataclass(frozen=True, slots=True)
+class CatchUpConsumer[M]:
+    """A timer's consumer that, on each run, processes the occurrences that `due` yields."""
+
+    consumer: IdempotentConsumer[M]
+    due: Callable[[datetime], AsyncGenerator[Occurrence]]
+    """Yields the scheduled times (occurrences) after the last processed one and up to the given time, oldest first."""
+
+
+async def run_recorded[M](subscribed: CatchUpConsumer[M]) -> None:
+    """Call `catch_up`, and note its start and end in the timer's record, so that a crash shows."""
+    holder = Holder(subscribed.consumer)
+    await holder.update(partial(_record_start, holder))
+
+    try:
+        await catch_up(subscribed, started=holder.started)
+    except Exception:
+        with suppress(TransientFailure):
+            await holder.update(partial(_record_end, holder))
+        raise
+    await holder.update(partial(_record_end, holder))
+
+
+async def _record_start(holder: Holder, record: Record) -> None:
+    head = record.head
+    if head.lease and not holder.holds(record):
+        head.crashed_at = head.crashed_at or head.lease.started
+
+    head.cursor = None  # If the timer has had no `due=` before, its place is not kept current any more.
+    head.begun = head.total = 0
+    holder.take(record)
+    await record.save()
+
+
+async def _record_end(holder: Holder, record: Record) -> None:
+    record.head.crashed_at = None
+    if holder.holds(record):
+        record.head.lease = None
+    await record.save()
+
+
+async def catch_up[M](subscribed: CatchUpConsumer[M], *, started: float | None = None) -> int:
+    """Process the outstanding scheduled times in order, with one commit each, and return how many were processed.
+
+    The first failure ends the run and is raised, as is `OccurrenceRejected` for a rejection. If time is short, the run
+    reports the next occurrence to the consumer's hook as failed. It then returns if it has processed at least 1,000,
+    and otherwise raises `TransientFailure`. `started` is the invocation's start on the clock's monotonic scale.
+    """
+    consumer = subscribed.consumer
+    run = _TimerRun(consumer, consumer.clock.monotonic() if started is None else started)
+
+    with around_calls(run.timing_call) if consumer.invocation_limit else nullcontext():
+        async with aclosing(subscribed.due(consumer.clock.now())) as occurrences:
+            async for occurrence in occurrences:
+                outcome = await run.process(occurrence.delivery(), PATIENCE)
+                if outcome is None:
+                    break
+                raise_unless_finished(outcome)
+    return run.done
+
+
 class _Decision(Enum):
     START = auto()
     RETURN = auto()
     FAIL = auto()
 
 
-class TimerRun[M]:
-    def __init__(self, consumer: IdempotentConsumer[M]) -> None:
+class _TimerRun[M]:
+    def __init__(self, consumer: IdempotentConsumer[M], started: float) -> None:
         self.done = 0
         """The steps that have had an outcome, including duplicates."""
         self._processed = 0
@@ -51,7 +119,7 @@ class TimerRun[M]:
         """Whether an earlier run may have finished the next step, as at the start and after a duplicate."""
         self._consumer = consumer
         self._clock = consumer.clock
-        self._started = self._clock.monotonic()
+        self._started = started
         self._limit = consumer.invocation_limit
         self._usable = _USABLE_SHARE * self._limit if self._limit else _USABLE_WITHOUT_DEADLINE
         self._step_began: float | None = None
@@ -60,11 +128,6 @@ class TimerRun[M]:
         """The seconds from one occurrence to the next, which include the time that `due=` takes."""
         self._longest_calls: dict[str, float] = {}
         """The seconds of each effect's longest call."""
-
-        if self._limit and consumer.effects:
-            # A copy shares the consumer's state, which `dataclasses.replace` would build anew.
-            self._consumer = copy.copy(consumer)
-            object.__setattr__(self._consumer, "around_call", self._timing_call)
 
     async def process(self, delivery: Delivery, patience: float) -> Outcome | None:
         """Return the step's outcome, or None if the run must return without it. That has then been reported."""
@@ -95,7 +158,7 @@ class TimerRun[M]:
     def _decide(self) -> _Decision:
         """Decide whether the next step starts."""
         if self.done < _ENOUGH_STEPS:
-            # This step may be quicker than the earlier ones. `_timing_call` refuses a call that does not fit.
+            # This step may be quicker than the earlier ones. `timing_call` refuses a call that does not fit.
             return _Decision.START if self._has_time_for(0) else _Decision.FAIL
 
         most_steps = _MAX_STEPS if self._limit else _MAX_STEPS_WITHOUT_DEADLINE
@@ -118,7 +181,7 @@ class TimerRun[M]:
         self._step_should_fit = self._processed > 1 and self._has_time_for(self._longest_step)
 
     @contextmanager
-    def _timing_call(self, effect: str) -> Iterator[None]:
+    def timing_call(self, effect: str) -> Iterator[None]:
         """Measure a call. In a step that may not fit, refuse the call if it could outlast the invocation."""
         longest = self._longest_calls.get(effect, 0.0)
         if not (self._step_should_fit or self._has_time_for(longest)):

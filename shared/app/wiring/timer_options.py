@@ -1,0 +1,68 @@
+"""Checks the schedule and the options of `on_timer`."""
+
+from collections.abc import Mapping
+from typing import Any
+
+from ...host_rules.schedules import Cron, InvalidSchedule, parse_schedule
+from ...idempotency.documents.filters import check_filter, filter_of
+from ...idempotency.storage.partition_key import PartitionKey
+from ...transports.timers.scheduled import DEFAULT_CONCURRENCY
+from ..configuration.names import settings_in
+from ..declarations import ConsumerDeclaration
+from ..errors import DeclarationError, require
+
+_MAX_TIMES_A_DAY = 24
+_CHOOSE_CATCH_UP = (
+    "so say what follows an outage. Pass catch_up=False if one run makes up for all missed ones, as for a poll, or "
+    "catch_up=True if each missed time must run."
+)
+
+
+def check_timer(declaration: ConsumerDeclaration) -> None:
+    """Raises `DeclarationError`."""
+    options = declaration.options
+    for name in ("every", "catch_up", "for_each"):
+        require(not {"due", name} <= options.keys(), f"{name}= has no effect with due=. Remove one.")
+    require(isinstance(options.get("catch_up", True), bool), "Pass catch_up=True or catch_up=False.")
+
+    _check_schedule(declaration.source, must_choose=not {"catch_up", "due"} & options.keys())
+    if "for_each" in options:
+        _check_for_each(options, PartitionKey.parse(declaration.container.partition_key))
+    else:
+        require("max_concurrency" not in options, "max_concurrency= has no effect without for_each=. Remove it.")
+
+
+def _check_schedule(text: str, *, must_choose: bool) -> None:
+    if settings_in([text]):
+        require(not must_choose, f"This timer's schedule comes from an app setting, {_CHOOSE_CATCH_UP}")
+        return
+
+    require(
+        len(text.split()) in (5, 6),
+        f"{text!r} is not a schedule with fixed times. Use an NCRONTAB expression, such as '0 0 * * * *'.",
+    )
+    try:
+        schedule = parse_schedule(text)
+    except InvalidSchedule:
+        return  # `host_problems` reports it, as for a plain function.
+
+    is_frequent = isinstance(schedule, Cron) and schedule.times_a_day > _MAX_TIMES_A_DAY
+    require(not (is_frequent and must_choose), f"This timer fires more than 24 times a day, {_CHOOSE_CATCH_UP}")
+
+
+def _check_for_each(options: Mapping[str, Any], key: PartitionKey) -> None:
+    where = options["for_each"]
+    require(where and isinstance(where, Mapping), 'Pass for_each= as field values, such as {"id": "member"}.')
+    try:
+        check_filter(filter_of(where), limit=1)
+    except (TypeError, ValueError) as error:
+        raise DeclarationError(f"for_each= takes the same filter as `find`. {error}") from error
+
+    require("partition" not in options, "for_each= chooses the partitions. Remove partition=.")
+    require(not key.includes_id, f"for_each= stores a marker in each partition, which the key {key} does not allow.")
+
+    concurrency = options.get("max_concurrency", DEFAULT_CONCURRENCY)
+    require(
+        type(concurrency) is int and 1 <= concurrency <= DEFAULT_CONCURRENCY,
+        f"Pass a max_concurrency= from 1 to {DEFAULT_CONCURRENCY}.",
+    )
