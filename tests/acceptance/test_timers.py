@@ -29,7 +29,7 @@ TIMER_DISABLED = {f"AzureWebJobs.{CLOSE}.Disabled": "true"}
 async def test_run_repeated_after_a_lost_instance_is_a_duplicate(tmp_path: Path) -> None:
     """The next instance's host repeats the run as past due.
 
-    The manual run that follows is refused, because it has no scheduled time.
+    The manual run that follows counts as the latest scheduled time.
     """
     ahead = tmp_path / "ahead"
     ahead.write_text("0")
@@ -43,9 +43,9 @@ async def test_run_repeated_after_a_lost_instance_is_a_duplicate(tmp_path: Path)
             await stage.updated("hourly", status)
             await stage.run_by_hand("hourly", '{"input": ""}')
             runs = [(run["end"], run["past_due"]) for run in await stage.sees("hourly", 3)]
-        assert runs == [("done", False), ("done", True), ("NoOccurrence", False)]
+        assert runs == [("done", False), ("done", True), ("done", False)]
         written = await desk.documents("orders", "hourly")
-        assert {kind: len(found) for kind, found in written.items()} == {"report": 1, "marker": 1}
+        assert {kind: len(found) for kind, found in written.items()} == {"report": 1, "marker": 1, "timerProgress": 1}
 
 
 @pytest_asyncio.fixture(scope="module", loop_scope="module")

@@ -262,7 +262,7 @@ async def test_a_call_that_depends_on_a_document_needs_a_message(shop, publishes
         await verify(shop.app, [("orders", ORDER)] * 2, schedules=5)
 
 
-async def test_a_timers_next_run_repeats_the_calls_of_a_failed_run(shop):
+async def test_a_timers_next_run_finishes_a_failed_run_without_a_new_call(shop):
     @shop.daily(effects=[Effect(name="charge")])
     async def charge_fees(occurrence: Occurrence, work):
         if not await work.get("january"):
@@ -275,7 +275,7 @@ async def test_a_timers_next_run_repeats_the_calls_of_a_failed_run(shop):
         await harness.run_timer("fees", MIDNIGHT)
     await harness.run_timer("fees", MIDNIGHT + DAY)
 
-    assert len(set(shop.calls)) == 2
+    assert len(set(shop.calls)) == 1
 
 
 @pytest.mark.parametrize(
@@ -287,7 +287,7 @@ async def test_a_timers_next_run_repeats_the_calls_of_a_failed_run(shop):
     ],
 )
 async def test_a_fee_that_several_runs_publish_needs_an_identity_that_outlasts_its_period(shop, options, calls):
-    @shop.daily(publishes=[shop.charges])
+    @shop.daily(publishes=[shop.charges], catch_up=False)
     async def request_fees(occurrence: Occurrence, work):
         work.publish(shop.charges.message(ORDER | {"period": f"{occurrence.due:%Y-%m}"}))
 

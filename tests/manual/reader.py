@@ -13,7 +13,6 @@ import pytest
 from shared.operations.dev.loading import is_loading
 from tests.distribution.terminal import TIMEOUT_SECONDS, Terminal
 from tests.docs.pages import TUTORIAL, borrowed_files, path_of
-from tests.support.logged_warnings import NEXT_RUN_REPEATS
 
 from .transcript import APP_FILE, Command, DevOutput, Edit, Save, contains_lines, matches, steps_of, with_outputs
 
@@ -28,7 +27,7 @@ _FILE_SERVER_ADDRESS = "127.0.0.1:8000"
 _DEV_SECONDS = 60
 _NEEDS_DEV = re.compile(r"^python |\bcurl\b|idempotent-consumers (?!init|topology)")
 _ONLY_READS = re.compile(r"idempotent-consumers (status|explain|doctor|[\w-]+ (list|get|show))\b")
-_TRAPS = re.compile(f"A decorator above|which the host replaces|every= does not describe|{NEXT_RUN_REPEATS}")
+_TRAPS = re.compile("A decorator above|which the host replaces")
 """Warnings that no example may cause. That of a blocked event loop is left out, because a busy machine can cause it."""
 _READY = r"Ready\. .*\n|The app is not running.*\n"
 

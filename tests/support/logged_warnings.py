@@ -6,7 +6,6 @@ from unittest.mock import patch
 
 from shared.idempotency.diagnostics.mistakes import warn_once
 
-NEXT_RUN_REPEATS = "the next run repeats its completed calls"
 """A phrase from each warning about a handler that loses or repeats work."""
 
 

@@ -18,7 +18,8 @@ from shared.idempotency import DeliveryEnded, Rejected
 from shared.stores.memory import MemoryStore
 from shared.testing.fakes.threads import OneThreadAtATime
 from shared.testing.verifier.choices import seeded
-from shared.transports import event_hubs, http, service_bus, timer, webhooks
+from shared.transports import event_hubs, http, service_bus, webhooks
+from shared.transports.timers.due import catch_up
 from tests.support import event_batches
 from tests.support.effect_bench import LoopClock
 
@@ -136,7 +137,7 @@ class VirtualHost:
         """Run a timer once. Return whether its invocation succeeded."""
         run = SimpleNamespace(past_due=False, schedule_status={"Next": due.isoformat()})
         with suppress(Exception):
-            await timer.consume(self._declared, run)
+            await self.runtime.run_timer(self._declared.consumer.name, run)
             return True
         return False
 
@@ -144,7 +145,7 @@ class VirtualHost:
         """Run a timer with `due=` on its schedule. Return whether one of the runs succeeded."""
         for _ in range(SENDER_TRIES):
             with suppress(Exception):
-                await timer.catch_up(self._declared)
+                await catch_up(self._declared)
                 return True
             await asyncio.sleep(SENDER_PAUSE)
         return False

@@ -55,15 +55,21 @@ class CatchUpConsumer[M]:
 async def run_recorded[M](subscribed: CatchUpConsumer[M]) -> None:
     """Call `catch_up`, and note its start and end in the timer's record, so that a crash shows."""
     holder = Holder(subscribed.consumer)
-    await holder.update(partial(_record_start, holder))
+    is_recorded = False
+    with suppress(TransientFailure):  # The run does not depend on the record, and may have nothing to do.
+        await holder.update(partial(_record_start, holder), waits=False)
+        is_recorded = True
+
+    async def record_end() -> None:
+        with suppress(TransientFailure):
+            await holder.update(partial(_record_end, holder), waits=is_recorded)
 
     try:
         await catch_up(subscribed, started=holder.started)
-    except Exception:
-        with suppress(TransientFailure):
-            await holder.update(partial(_record_end, holder))
+    except Exception:  # A cancelled run has not ended, so `finally` would not do.
+        await record_end()
         raise
-    await holder.update(partial(_record_end, holder))
+    await record_end()
 
 
 async def _record_start(holder: Holder, record: Record) -> None:

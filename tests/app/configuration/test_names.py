@@ -71,7 +71,7 @@ async def test_a_missing_setting_is_logged_at_start_up_and_fails_the_health_chec
     monkeypatch.setenv("AzureWebJobsStorage", "UseDevelopmentStorage=true")
     app = IdempotentApp(strict=True)
 
-    @app.on_timer("%BillingSchedule%", name="billing", container=app.table("bills", partition_key="/p"))
+    @app.on_timer("%BillingSchedule%", name="billing", catch_up=True, container=app.table("bills", partition_key="/p"))
     async def bill(due: Delivery, work): ...
 
     assert "bill" in [each.get_function_name() for each in app.get_functions()]

@@ -21,7 +21,7 @@ from shared.idempotency import (
     TransientFailure,
 )
 from shared.stores.memory import MemoryStore
-from shared.transports import timer_run
+from shared.transports.timers import due as due_module
 from shared.transports.timers.due import CatchUpConsumer, catch_up
 from tests.support.consumers import build_consumer
 from tests.support.counter import DAY
@@ -316,6 +316,6 @@ def test_without_a_deadline_no_further_step_starts_after_30_seconds():
 
 @pytest.mark.parametrize(("timeout", "limit"), [(inf, "_MAX_STEPS"), (None, "_MAX_STEPS_WITHOUT_DEADLINE")])
 def test_a_due_function_that_never_stops_yielding_ends_its_run(monkeypatch, timeout, limit):
-    monkeypatch.setattr(timer_run, limit, 1010)
+    monkeypatch.setattr(due_module, limit, 1010)
     [run] = Billing(None, timeout).run()
     assert (run.ending, run.processed) == ("returned", 1010)

@@ -1,4 +1,4 @@
-"""Tests how a timer finds a run's scheduled time, handles manual and start-up runs, and catches up on missed runs."""
+"""Tests how a timer finds a run's scheduled time, and what ends a step of `due=`."""
 
 import asyncio
 import json
@@ -33,8 +33,9 @@ from shared.idempotency import (
     open_claims,
 )
 from shared.stores.memory import MemoryStore
-from shared.transports import timer
-from shared.transports.timers.due import CatchUpConsumer, Every, NoOccurrence, OccurrenceRejected, TimerConsumer
+from shared.transports.timers.due import CatchUpConsumer, catch_up
+from shared.transports.timers.firing import Firing
+from shared.transports.timers.timetable import Timetable
 from tests.support.clock import ManualClock
 from tests.support.consumers import build_consumer
 from tests.support.effect_bench import START, virtual_time
@@ -115,46 +116,23 @@ def test_a_message_id_that_is_not_an_occurrence_is_rejected(id: str | None) -> N
         Occurrence.of(Delivery(source="hourly", message_id=id, body=b""))
 
 
-async def test_a_scheduled_time_is_processed_once(runs: Runs) -> None:
-    """A repeated run has the same `ScheduleStatus.Next`, even if it is past due or on another instance."""
-    hourly = TimerConsumer("hourly", runs.consumer())
-    await timer.consume(hourly, run(NOON))
-    runs.clock.advance(600)
-    await timer.consume(hourly, run("2026-01-31T13:00:00+01:00", past_due=True))
-    assert await runs.done() == [NOON]
-    runs.clock.advance(3000)
-    await timer.consume(hourly, run(NOON + HOUR))
-    assert await runs.done() == [NOON, NOON + HOUR]
-
-
-async def test_a_slightly_early_run_is_accepted(runs: Runs) -> None:
-    """The host can fire about a second before the scheduled time."""
-    await timer.consume(TimerConsumer("hourly", runs.consumer()), run(NOON + timedelta(seconds=1)))
-    assert await runs.done() == [NOON + timedelta(seconds=1)]
-
-
-@pytest.mark.parametrize("following", [NOON + HOUR, None])
-async def test_an_unscheduled_run_raises_unless_every_maps_it_to_the_latest_time(
-    runs: Runs, following: datetime | None
-) -> None:
-    """In a manual or start-up run, `ScheduleStatus.Next` is a future time, which must not be marked as processed.
-
-    If the consumer declares the timer's interval (`every`), the run processes the most recent scheduled time instead.
-    """
-    with pytest.raises(NoOccurrence):
-        await timer.consume(TimerConsumer("hourly", runs.consumer()), run(following))
-    assert await runs.done() == []
-    derived = TimerConsumer("hourly", runs.consumer(), every=Every(HOUR, timedelta(minutes=15)))
-    for _ in range(2):
-        await timer.consume(derived, run(following))
-    assert await runs.done() == [NOON - timedelta(minutes=45)]
-
-
-async def test_a_rejected_occurrence_is_raised(runs: Runs) -> None:
-    """A timer has no dead-letter queue, so the function must fail for an operator to notice the rejection."""
-    runs.failures = [Refused("closed on Saturdays")]
-    with pytest.raises(OccurrenceRejected, match="Refused: closed on Saturdays"):
-        await timer.consume(TimerConsumer("hourly", runs.consumer()), run(NOON))
+@pytest.mark.parametrize(
+    ("seconds", "request_", "due", "is_named"),
+    [
+        (0, run(NOON), NOON, True),
+        (-1, run(NOON), NOON, True),
+        (600, run("2026-01-31T13:00:00+01:00"), NOON, True),
+        (9_000, run(NOON, past_due=True), NOON, True),
+        (9_000, run(NOON), NOON + 2 * HOUR, False),
+        (600, run(NOON + HOUR), NOON, False),
+        (0.02, run(None), NOON, False),
+        (-0.13, run(None), NOON, False),
+    ],
+    ids=["on time", "early", "an offset", "past due", "disabled", "manual", "no monitor", "early without a monitor"],
+)
+def test_the_time_of_a_firing(seconds: float, request_: func.TimerRequest, due: datetime, is_named: bool) -> None:
+    firing = Firing.of(request_, Timetable("0 0 * * * *"), NOON + timedelta(seconds=seconds))
+    assert (firing.due, firing.is_named) == (due, is_named)
 
 
 async def test_catch_up_stops_at_a_failure_and_resumes_there(runs: Runs) -> None:
@@ -170,10 +148,10 @@ async def test_catch_up_stops_at_a_failure_and_resumes_there(runs: Runs) -> None
     behind = CatchUpConsumer(runs.consumer(store=store), due)
     store.on_commit = [_no_fault, *[TransientFailure("503")] * 99]
     with pytest.raises(TransientFailure):
-        await timer.catch_up(behind)
+        await catch_up(behind)
     assert await runs.done() == missed[:1]
     store.on_commit = []
-    assert await timer.catch_up(behind) == 2
+    assert await catch_up(behind) == 2
     assert await runs.done() == missed
 
 
@@ -181,17 +159,13 @@ async def _no_fault() -> None:
     """Do nothing. In a list of faults to inject, this entry lets one store call succeed."""
 
 
-async def test_an_early_run_without_a_monitor_processes_its_own_occurrence(runs: Runs) -> None:
-    for seconds in (0.02, 3599.87, 7200.02):
-        runs.clock.moment = NOON + timedelta(seconds=seconds)
-        await timer.consume(TimerConsumer("hourly", runs.consumer(), Every(HOUR)), run(None))
-    assert await runs.done() == [NOON, NOON + HOUR, NOON + 2 * HOUR]
-
-
 async def test_an_occurrence_claimed_by_another_worker_raises(runs: Runs) -> None:
+    async def due(now: datetime) -> AsyncGenerator[Occurrence]:
+        yield Occurrence("hourly", now)
+
     runs.failures = [Contended("claimed")] * 1000
     with pytest.raises(TransientFailure, match="claimed"):
-        await timer.consume(TimerConsumer("hourly", runs.consumer()), run(NOON))
+        await catch_up(CatchUpConsumer(runs.consumer(), due))
 
 
 class Billing:
@@ -301,5 +275,5 @@ async def test_a_step_that_fails_for_longer_than_holding_allows_is_not_rejected(
     await asyncio.sleep(60)
 
     with pytest.raises(TransientFailure, match="price list"):
-        await timer.catch_up(billing.host.runtime.consumers["fees"])
+        await catch_up(billing.host.runtime.consumers["fees"])
     assert billing.host.rejections == []

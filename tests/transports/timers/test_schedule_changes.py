@@ -1,0 +1,123 @@
+"""Tests a timer whose schedule moves, and one whose clocks change for daylight saving time."""
+
+from datetime import timedelta
+
+import pytest
+
+from shared.app import Every
+from shared.transports.timers.timetable import Timetable
+from tests.support.effect_bench import virtual_time
+from tests.support.gym import Gym, at, failing
+
+PLAIN = {"for_each": None, "effects": []}
+BERLIN = "Europe/Berlin"
+
+
+async def running(schedule, until, **settings):
+    gym = Gym(schedule, **PLAIN)
+    gym.settings |= settings
+    await gym.resume()
+    await gym.resume(until)
+    return gym
+
+
+@pytest.mark.parametrize(
+    ("old", "changed_at", "new", "until", "expected"),
+    [
+        ("0 0 2 1 * *", at(2, 10), "0 0 2 15 * *", at(3, 20), [at(2, 1, 2), at(3, 15, 2)]),
+        ("0 0 2 15 * *", at(3, 10), "0 0 2 1 * *", at(4, 2), [at(2, 15, 2), at(3, 1, 2), at(4, 1, 2)]),
+        ("0 0 7 * * *", at(2, 2, 6, 30), "0 0 6 * * *", at(2, 3, 8), [at(2, 1, 7), at(2, 2, 6), at(2, 3, 6)]),
+        ("0 0 6 * * *", at(2, 1, 6, 30), "0 0 7 * * *", at(2, 2, 8), [at(2, 1, 6), at(2, 2, 7)]),
+        ("0 0 0 * * Mon", at(2, 3), "0 0 0 * * Fri", at(2, 14), [at(2, 2), at(2, 13)]),
+        ("0 0 2 1 * *", at(2, 27), "0 0 9 * * *", at(3, 1), [at(2, 1, 2), at(2, 27, 9), at(2, 28, 9)]),
+    ],
+    ids=["later in the month", "earlier in the month", "earlier hour", "later hour", "another weekday", "now daily"],
+)
+@virtual_time
+async def test_a_moved_schedule_runs_once_in_each_period(old, changed_at, new, until, expected):
+    gym = await running(old, changed_at)
+
+    gym.deploy(new, **PLAIN)
+    await gym.resume()
+    await gym.resume(until)
+
+    assert await gym.billed() == expected
+
+
+@virtual_time
+async def test_another_kind_of_schedule_starts_after_the_missed_times_of_the_old_one():
+    gym = await running("0 0 2 1 * *", at(2, 2))
+    await gym.wait_until(at(4, 10))
+
+    gym.deploy("0 0 9 * * *", **PLAIN)
+    await gym.fire(at(4, 10, 9))
+
+    assert await gym.billed() == [at(2, 1, 2), at(3, 1, 2), at(4, 1, 2), at(4, 10, 9)]
+
+
+@virtual_time
+async def test_a_partition_that_is_behind_gets_the_same_times_as_the_others():
+    gym = Gym()
+    await gym.join("ann", "bob")
+    gym.before_charge = failing(KeyError, "ann")
+    await gym.fire(at(2, 1, 2))
+
+    for schedule, month in [("0 0 2 15 * *", 3), ("0 0 0 * * Mon", 4), ("0 0 5 3 * *", 6)]:
+        gym.deploy(schedule)
+        await gym.resume()
+        await gym.resume(at(month, 20))
+    gym.before_charge = failing(KeyError)
+    await gym.resume(at(6, 21))
+
+    assert len(await gym.billed("bob")) == 9
+    assert await gym.billed("ann") == await gym.billed("bob")
+
+
+@pytest.mark.parametrize("setting", ["WEBSITE_TIME_ZONE", "TZ"])
+@virtual_time
+async def test_a_daily_time_in_the_hour_of_a_clock_change_runs_once_a_day(setting):
+    gym = await running("0 30 2 * * *", at(11, 1), **{setting: BERLIN})
+
+    times = await gym.billed()
+
+    assert [time.date() for time in times] == [(at(2, 1) + timedelta(days)).date() for days in range(273)]
+    assert {at(3, 28, 1, 30), at(3, 29, 1, 30), at(3, 30, 0, 30), at(10, 25, 0, 30), at(10, 26, 1, 30)} <= {*times}
+
+
+@pytest.mark.parametrize("start", [at(3, 28, 20, 15), at(10, 24, 20, 15)])
+def test_an_hourly_schedule_has_every_hour_of_a_clock_change(start):
+    timetable = Timetable("0 15 * * * *", BERLIN)
+    times = [start + timedelta(hours=hours) for hours in range(10)]
+
+    assert list(map(timetable.following, times[:-1])) == times[1:]
+
+
+@virtual_time
+async def test_setting_a_time_zone_bills_each_month_once():
+    gym = await running("0 0 2 1 * *", at(2, 10))
+
+    gym.settings["WEBSITE_TIME_ZONE"] = "Asia/Tokyo"
+    await gym.fire(at(2, 28, 17))
+    await gym.resume(at(4, 2))
+
+    assert await gym.billed() == [at(2, 1, 2), at(2, 28, 17), at(3, 31, 17)]
+
+
+@virtual_time
+async def test_a_host_that_ignores_the_time_zone_causes_no_second_run():
+    gym = await running("0 0 2 1 * *", at(1, 31, 13), WEBSITE_TIME_ZONE="America/New_York")
+
+    for month in (2, 3):
+        await gym.fire(at(month, 1, 2))
+        await gym.resume(at(month, 2))
+
+    assert await gym.billed() == [at(2, 1, 7), at(3, 1, 7)]
+
+
+@pytest.mark.parametrize(
+    "arguments",
+    [(timedelta(),), (timedelta(days=-1),), (timedelta.max,), (3600,), (timedelta(days=1), timedelta.min)],
+)
+def test_an_absurd_interval_is_refused(arguments):
+    with pytest.raises(ValueError, match="ten years"):
+        Every(*arguments)
