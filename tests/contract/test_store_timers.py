@@ -42,7 +42,7 @@ async def test_expired_deleted_and_internal_documents_list_no_partition(subject)
         "marker": create(f"{MARKER_PREFIX}1", club=club),
         "counter": create("version-1", type="version", consumer="orders", club=club),
         "own-version": create("version-1", consumer="orders", club=club),
-        "deleted": create("member", club=club, marker={"tombstone": True}),
+        "deleted": create("member", club=club, marker={"attemptId": "a1", "tombstone": True}),
     }
     for name, document in documents.items():
         await store.commit(f"{club}-{name}", [document])

@@ -11,7 +11,8 @@ from shared.idempotency import Effect, Line, NotPerformed, Reason, Refused, Tran
 from shared.operations.project.topology_file import _NEW_MAX_DELIVERIES
 from shared.stores.memory import MemoryStore
 from shared.testing import Harness
-from shared.transports import http, timer, webhooks
+from shared.transports import http, webhooks
+from shared.transports.timers import firing
 from tests.idempotency.retries.broker import WORK, Queue, consumer_of, limits, now
 from tests.idempotency.retries.hub import Hub
 from tests.support.effect_bench import LoopClock, run_virtually
@@ -165,4 +166,4 @@ def test_a_message_is_retried_for_as_long_as_the_table_says(measure, cases, cell
 
 def test_the_other_triggers_retry_for_as_long_as_the_guide_says():
     shown = re.search(r"(?s)HTTP request.*? (\d+) seconds.*?webhook.*? (\d+) seconds.*?timer.*? (\d+) seconds", GUIDE)
-    assert [int(each) for each in shown.groups()] == [http.PATIENCE, webhooks.PATIENCE, timer.PATIENCE]
+    assert [int(each) for each in shown.groups()] == [http.PATIENCE, webhooks.PATIENCE, firing.PATIENCE]
