@@ -41,6 +41,7 @@ from shared.idempotency import (
     Stale,
     StillRunning,
     StoreCall,
+    TimerChecked,
     TransientFailure,
     Unsent,
 )
@@ -281,6 +282,7 @@ def everything() -> list[Event]:
         parked(),
         StillRunning(consumer="place_order", delivery=retrying().delivery, key=KEY, seconds=60.0, waiting_at="app.f"),
         held(),
+        *(TimerChecked(consumer="billing", overdue=0, crashed=0, failing=n, rejected=0, held=0) for n in (0, 3)),
         *(line_broken(stopped=stopped) for stopped in (True, False)),
         *(effect_done(how) for how in ("performed", "found")),
         *(claim_left(needs_a_person=needed) for needed in (False, True)),

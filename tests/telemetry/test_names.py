@@ -20,6 +20,7 @@ from shared.idempotency import (
     RelayRetrying,
     SendRefusal,
     SettlementFailed,
+    TimerChecked,
 )
 from shared.idempotency.errors import Contended, Unresolved
 from shared.operations.audit.log import log
@@ -45,11 +46,11 @@ from tests.support.listening import (
 PAGE = (Path(__file__).parents[2] / "docs" / "reference" / "telemetry.md").read_text()
 MESSAGE_FIELDS = PAGE.partition("The *message fields* are ")[2].partition("\n")[0]
 _STANDARD_FIELDS = set(vars(logging.makeLogRecord({}))) | {"message"}
-_BACKGROUND_EVENTS = OutboxSent | OutboxParked | OutboxWaiting | RelayRetrying | ClaimLeft
+_BACKGROUND_EVENTS = OutboxSent | OutboxParked | OutboxWaiting | RelayRetrying | ClaimLeft | TimerChecked
 # The allowed metric attributes. Each has few distinct values, and none identifies a message.
 ALLOWED_ATTRIBUTES = {
     *("consumer", "outcome", "reason", "operation", "container", "status", "cause", "source", "settlement", "fault"),
-    *("destination", "refusal", "sentBy", "effect", "how", "waitsFor", "thoseBehind"),
+    *("destination", "refusal", "sentBy", "effect", "how", "waitsFor", "thoseBehind", "state"),
 }
 
 
