@@ -14,7 +14,7 @@ from shared.app import IdempotentApp
 
 app = IdempotentApp(database="bank")
 
-@app.on_timer("%Nightly%", name="nightly", container=app.container("accounts", partition_key="/account"))
+@app.on_timer("%Nightly%", name="nightly", catch_up=True, container=app.container("accounts", partition_key="/account"))
 async def nightly(occurrence: Occurrence, work): ...
 """
 CASES = pytest.mark.parametrize(("schedule", "is_error"), [("0 0 6 * * 7", True), ("0 0 22-2 * * *", False)])

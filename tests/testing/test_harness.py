@@ -212,11 +212,11 @@ async def test_a_timer_runs_1200_steps_that_each_publish_a_message():
     assert [document["cents"] for document in await harness.documents("accounts")] == [5] * 1200
 
 
-async def test_a_timer_that_never_stops_yielding_ends_with_a_warning(monkeypatch, caplog):
-    monkeypatch.setattr("shared.transports.timer_run._ENOUGH_STEPS", 2)
-    monkeypatch.setattr("shared.transports.timer_run._MAX_STEPS_WITHOUT_DEADLINE", 3)
-    assert await Harness(billing(count)).run_timer("billing") == [Processed(None)] * 3
-    assert "billing: The run stopped after 3 occurrences." in caplog.text
+async def test_a_timer_that_never_stops_yielding_fails_the_test(monkeypatch):
+    monkeypatch.setattr("shared.transports.timers.due._ENOUGH_STEPS", 2)
+    monkeypatch.setattr("shared.transports.timers.due._MAX_STEPS_WITHOUT_DEADLINE", 3)
+    with pytest.raises(TransientFailure, match="The run stopped after 3 occurrences"):
+        await Harness(billing(count)).run_timer("billing")
 
 
 async def test_a_handler_that_publishes_to_itself_is_reported_as_a_cycle():

@@ -4,7 +4,6 @@ import inspect
 import json
 import runpy
 import sys
-from datetime import timedelta
 from types import ModuleType
 
 import azure.functions as func
@@ -17,8 +16,6 @@ from shared.app.checks.routes_and_schedules import host_problems
 from shared.idempotency.diagnostics.mistakes import LikelyMistake
 from shared.transports import service_bus
 from shared.transports.settlement import SettlementConverter
-from shared.transports.timer import Every
-from tests.support.logged_warnings import logged_warnings
 
 
 class Profile(BaseModel):
@@ -43,7 +40,7 @@ def with_route(route, app=None, **options):
 
 def with_timer(schedule, *, strict=False, **options):
     app = IdempotentApp(database="bank", strict=strict)
-    app.on_timer(schedule, name="tick", container=container(app), **options)(tick)
+    app.on_timer(schedule, name="tick", container=container(app), catch_up=True, **options)(tick)
     return app
 
 
@@ -112,14 +109,10 @@ def test_a_leading_slash_is_refused_only_below_a_known_prefix(tmp_path, http, pr
     ("schedule", "is_error", "rule"),
     [
         ("0 0 6 * * 7", True, "'7' is not a valid weekday. Use numbers from 0 to 6"),
-        ("00:90:00", True, "59 minutes"),
-        ("*/10 * * * * *", True, "every=Every"),
-        ("00:00:59", True, "every=Every"),
         ("0 0 22-2 * * *", False, "as 2-22, because ranges do not wrap around. Write 22-23,0-2."),
         ("0 0 0 * * Sat-Sun", False, "as 0-6"),
         ("0 */90 * * * *", False, "the first value only"),
         ("0 0 0 1 Ju *", False, "as June"),
-        ("24:00:00", False, "as 24 days"),
     ],
 )
 def test_a_refused_or_misread_schedule_is_named_with_its_rule(schedule, is_error, rule):
@@ -129,13 +122,13 @@ def test_a_refused_or_misread_schedule_is_named_with_its_rule(schedule, is_error
     assert found(with_timer(schedule, strict=True)) == [("tick", True)]
 
 
-@pytest.mark.parametrize("schedule", ["0 6 * * *", "0 */60 * * * *", "*/10 * 9 * * *", "0 0 0 30 2 *", "1.00:00:00"])
+@pytest.mark.parametrize("schedule", ["0 6 * * *", "0 */60 * * * *", "*/10 * 9 * * *", "0 0 0 30 2 *"])
 def test_a_schedule_that_works_passes(schedule):
     assert found(with_timer(schedule, strict=True)) == []
 
 
-def test_only_a_consumer_without_every_needs_a_monitor():
-    app = with_timer("*/10 * * * * *", every=Every(timedelta(seconds=10)))
+def test_the_schedules_of_plain_functions_are_checked_too():
+    app = with_timer("*/10 * * * * *")
     for name, schedule in {"often": "* * * * * *", "never": "often", "rarely": "300", "always": "00:00:00"}.items():
         add_plain(app, name, app.timer_trigger("req", schedule))
     assert found(app) == [("never", True), ("rarely", False), ("always", False)]
@@ -157,8 +150,8 @@ def test_a_schedule_in_an_app_setting_is_checked_once_it_is_known(environment, p
 def test_the_worker_only_warns_unless_the_app_is_strict(caplog):
     assert with_route("admin/warned").get_functions()[0].get_function_name() == "suspect"
     assert "suspect: The route 'admin/warned'" in caplog.text
-    with pytest.raises(LikelyMistake, match="tick: The schedule '24:00:00'"):
-        with_timer("24:00:00", strict=True).get_functions()
+    with pytest.raises(LikelyMistake, match="tick: The schedule '0 0 22-2"):
+        with_timer("0 0 22-2 * * *", strict=True).get_functions()
 
 
 def test_a_blueprint_on_a_plain_app_is_checked(caplog):
@@ -214,56 +207,3 @@ async def test_a_queue_function_needs_no_injection_under_the_classic_worker(monk
     assert list(inspect.signature(function.get_user_function()).parameters) == ["message"]
     await function.get_user_function()("message")
     assert (function.get_function_name(), calls) == ("suspect", [("message", "client")])
-
-
-DAY = timedelta(days=1)
-HOUR = timedelta(hours=1)
-
-
-def interval_warnings(schedule, every, monkeypatch):
-    monkeypatch.setenv("Morning", "0 0 6 * * *")
-    with logged_warnings() as warnings:
-        with_timer(schedule, strict=True, every=every).get_functions()
-    return warnings
-
-
-@pytest.mark.parametrize(
-    ("schedule", "every"),
-    [
-        ("0 0 * * * *", Every(HOUR)),
-        ("*/5 * * * *", Every(HOUR / 12)),
-        ("0 0 6 * * *", Every(DAY, -18 * HOUR)),
-        ("0 0 6 * * 1-5", Every(DAY, 6 * HOUR)),
-        ("0 */15 8-18 * * *", Every(HOUR / 4)),
-        ("*/10 * * * * *", Every(HOUR / 60)),
-        ("0 0 0 30 2 *", Every(DAY)),
-        ("01:00:00", Every(HOUR)),
-        ("%Morning%", Every(DAY, 6 * HOUR)),
-    ],
-)
-def test_an_interval_that_describes_the_schedule_gets_no_warning(schedule, every, monkeypatch):
-    assert interval_warnings(schedule, every, monkeypatch) == []
-
-
-@pytest.mark.parametrize(
-    ("schedule", "every", "right"),
-    [
-        ("0 0 6 * * *", Every(DAY), Every(DAY, 6 * HOUR)),
-        ("%Morning%", Every(DAY), Every(DAY, 6 * HOUR)),
-        ("0 30 2 * * Mon", Every(7 * DAY), Every(7 * DAY, 4 * DAY + 2.5 * HOUR)),
-        ("0 0 0 * * *", Every(HOUR), Every(DAY)),
-        ("0 0 * * * *", Every(DAY), Every(HOUR)),
-    ],
-)
-def test_a_wrong_interval_gets_a_warning_with_the_right_one(schedule, every, right, monkeypatch):
-    (warning,) = interval_warnings(schedule, every, monkeypatch)
-    advised = eval(warning.partition("Pass every=")[2].removesuffix("."))  # noqa: S307
-
-    assert advised == right
-    assert interval_warnings(schedule, advised, monkeypatch) == []
-
-
-@pytest.mark.parametrize(("schedule", "every"), [("0 0 0 1 * *", Every(30 * DAY)), ("0 */7 * * * *", Every(HOUR / 6))])
-def test_an_irregular_schedule_is_advised_to_have_no_interval(schedule, every, monkeypatch):
-    (warning,) = interval_warnings(schedule, every, monkeypatch)
-    assert "remove every=" in warning
