@@ -25,6 +25,7 @@ MEASUREMENTS = {
     "relay_rate": "--rounds 3",
     "memory": "--messages 50000",
     "growth": "--markers 1000 100000 --messages 50 --rounds 5",
+    "timers": "",
     "start": "",
     "declaring": "--rounds 15",
 }

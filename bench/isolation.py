@@ -11,7 +11,7 @@ import json
 import logging
 import random
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Coroutine, Iterator
 from datetime import UTC, datetime
 from typing import Any, cast
 
@@ -63,7 +63,7 @@ class DistantStore:
             finally:
                 await asyncio.sleep(_REQUEST_SECONDS / 2)
 
-        return request if name in ("read", "read_many", "find", "commit") else member
+        return request if name in ("read", "read_many", "find", "partitions", "commit") else member
 
 
 async def _process(loop: Loop, reads: str, partitions: list[str], workers: int) -> int:
@@ -96,12 +96,17 @@ def measure(reads: str, partitions: list[str], workers: int = 1) -> tuple[int, f
     loop = Loop()  # type: ignore[abstract]
     started = time.process_time()
 
-    task = loop.create_task(_process(loop, reads, partitions, workers))
+    requests = run_in_virtual_time(loop, _process(loop, reads, partitions, workers))
+    return requests, loop.time(), time.process_time() - started
+
+
+def run_in_virtual_time[T](loop: Loop, work: Coroutine[Any, Any, T]) -> T:
+    task = loop.create_task(work)
     loop.run_until_idle()
     while not task.done():
         loop.advance_to(cast(float, loop.next_timer()))
         loop.run_until_idle()
-    return task.result(), loop.time(), time.process_time() - started
+    return task.result()
 
 
 def run(messages: int) -> None:

@@ -1,15 +1,20 @@
 """Prints what happened to each copy of a message, or each run of a timer, and what was committed."""
 
 import json
-from collections.abc import AsyncIterator, Iterator
+from collections import Counter
+from collections.abc import AsyncIterator, Iterator, Sequence
 
 from ..operations.dev.deliveries import Commit, Published, Result
-from ..operations.text import moment
+from ..operations.groups import group_by
+from ..operations.text import moment, tally
 from .invocation import ExitCode, Invocation
 
 _MAX_CHARACTERS = 300
 _MAX_ITEMS = 20
 """The number of documents, and of messages, that are shown for one commit."""
+_MAX_STEPS = 5
+"""A timer's run with more steps than this is summarised."""
+_UNFINISHED = ("rejected", "pending", "failed")
 
 
 async def show_results(
@@ -20,17 +25,32 @@ async def show_results(
     label, kind_of_id = ("Run", "id") if message_id is None else ("Copy", "event")
     async for results in sending:
         copies.append(results)
-        for each in results:
+        is_summarised = message_id is None and len(results) > _MAX_STEPS
+        shown = _examples(results) if is_summarised else results
+        if is_summarised:
+            out.line(f"{label} {len(copies)}: {tally(Counter(each.outcome for each in results))}.")
+
+        for each in shown:
             id = f", {kind_of_id} {each.message_id}" if each.message_id not in (None, message_id) else ""
             consumer = f" (consumer {each.consumer}{id})" if each.consumer else ""
             out.line(f"{label} {len(copies)}: {each.outcome}{consumer}. {each.detail}".rstrip())
             for line in _commit_lines(invocation, each.commit) if each.commit else ():
                 out.line(f"  {line}")
+        if is_summarised:
+            out.line(f"Showing {len(shown)} of {len(results):,} steps. With --json, all are listed.")
     return copies
 
 
+def _examples(results: Sequence[Result]) -> list[Result]:
+    """Return the first steps that have not finished, and one that has, for each outcome."""
+    by_outcome = group_by(results, lambda result: result.outcome)
+    return [
+        each for outcome, alike in by_outcome.items() for each in alike[: _MAX_STEPS if outcome in _UNFINISHED else 1]
+    ]
+
+
 def exit_code_of(copies: list[list[Result]]) -> ExitCode:
-    unfinished = any(result.outcome in ("rejected", "pending", "failed") for results in copies for result in results)
+    unfinished = any(result.outcome in _UNFINISHED for results in copies for result in results)
     return ExitCode.ATTENTION if unfinished else ExitCode.OK
 
 

@@ -5,7 +5,7 @@ pyproject.toml holds this order.
 
     doctor, history, sending    Check the configuration, explain a message, and send a test message.
     status, replay              List what needs attention, and replay messages from files.
-    dev, stuck_work             Read what `dev` has recorded, and resolve external calls, sessions and the outbox.
+    dev, stuck_work             Read what `dev` has recorded, and repair calls, sessions, timers and the outbox.
     search                      Find the records of a message from any of its ids.
     failed_messages             List, resubmit and discard dead letters and parked messages, and advise on them.
     pending                     Select an item that waits for an operator, and change it.

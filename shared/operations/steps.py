@@ -36,6 +36,7 @@ _IRREVERSIBLE_COMMANDS = (
     ("outbox", "discard"),
     ("effects", "close"),
     ("sessions", "unblock"),
+    ("timers", "skip"),
 )
 
 

@@ -6,6 +6,7 @@ the waits that these cause: claim leases, timeouts and retry delays.
 
 from ..parameters import Parameters
 from ..scenario import Scenario
+from .billing import Billing
 from .daily_close import DailyClose
 from .deposits import Deposits
 from .http_orders import HttpOrders
@@ -34,4 +35,5 @@ def plan_scenarios(parameters: Parameters) -> list[Scenario]:
         Prices(parameters),
         Deposits(parameters),
         Payouts(parameters),
+        Billing(parameters),
     ]

@@ -6,7 +6,7 @@ QUEUES = "queues"
 """What waits in queues, subscriptions and poison queues."""
 HUBS = "hubs"
 SCHEDULES = "schedules"
-"""Whether the host runs each timer on time."""
+"""Whether each timer runs on time, and finishes its steps."""
 
 CHECKS = (LOGS, HEALTH, QUEUES, HUBS, SCHEDULES, "dead-letters", "parked", "effects", "sessions", "outbox")
 """The last five are named after the commands that list their items."""

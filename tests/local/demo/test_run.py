@@ -22,7 +22,7 @@ from local.stack import PartFailed, RequestRecord
 LEDGER_KEYS = {
     "": "sent distinct dropped_by_broker deliveries processed duplicates dead_lettered documents expected lost doubled"
     " store_round_trips_per_new_message of_others web payments outbox sessions events days prices deposits"
-    " payouts",
+    " payouts billing",
     "web": "created replayed refused contradictions orders lost doubled",
     "payments": "orders charged declined uncertain charged_twice lost",
     "outbox": "staged sent sent_again dropped_by_broker parked unsent consumed lost doubled",
@@ -33,6 +33,7 @@ LEDGER_KEYS = {
     "prices": "sent delivered articles overwritten_by_older wrong",
     "deposits": "sent applied_during_failures failing store_requests_per_message_on_busy_key lost doubled",
     "payouts": "sent stopped lost doubled",
+    "billing": "members charged_before_kill missed charged_twice",
 }
 
 
@@ -57,7 +58,7 @@ def test_a_correct_run_passes_and_its_summary_fits_a_screen(finished):
     assert len(screen) < 24
     heading, *rows = (line.split() for line in screen[: screen.index("")])
     assert heading == ["Scenario", "Sent", "Duplicates", "absorbed", "Rejected", "Lost", "Doubled"]
-    assert [row[-2:] for row in rows] == [["0", "0"]] * 10
+    assert [row[-2:] for row in rows] == [["0", "0"]] * 11
     assert all(int(row[-4]) > 0 for row in rows)
     assert rows[5][-5:-2] == ["150", "46", "11"]
     assert rows[6][-3] == "-"
@@ -200,6 +201,10 @@ FAULTS = [
     ("prices", lambda r: r.evidence.documents["prices"][0].content.update(price="0.00"), 1, 0, "wrong"),
     ("payouts", lambda r: r.scenarios["payouts"].transfers.subtract(["killed-before"]), 1, 0, "lost"),
     ("payouts", lambda r: r.scenarios["payouts"].transfers.update(["killed-after"]), 0, 1, "doubled"),
+    ("billing", lambda r: r.scenarios["billing"].charges.subtract(["member-007"]), 1, 0, "missed"),
+    ("billing", lambda r: r.scenarios["billing"].charges.update(["member-007"]), 0, 1, "charged twice"),
+    ("billing", lambda r: r.scenarios["billing"].invoices.subtract(["member-007"]), 0, 0, "missing or surplus"),
+    ("billing", lambda r: setattr(r.scenarios["billing"], "charged_before_kill", 150), 0, 0, "the worker was not"),
     ("deposits", lambda r: r.deposits.balances.subtract(["busy"]), 1, 0, "lost"),
     ("deposits", lambda r: r.deposits.balances.update(["busy"]), 0, 1, "doubled"),
     ("deposits", lambda r: setattr(r.deposits, "applied_meanwhile", 0), 0, 0, "healthy deposits"),

@@ -277,10 +277,12 @@ class Stage:
         self.worker = Worker(self)
 
     async def wait(self, seconds):
-        """Let time pass, and then run the library's own timer."""
+        """Let time pass, and then run the library's own timers."""
         await self.worker.complete(asyncio.sleep(seconds))
         if "reconcile_effects" in self.worker.functions:
             await self.worker.invoke("reconcile_effects", SimpleNamespace())
+        if "resume_timers" in self.worker.functions:
+            await self.invoke("resume_timers", SimpleNamespace())
         self.move_brokers()
 
     def move_brokers(self):
