@@ -101,7 +101,7 @@ def measure(reads: str, partitions: list[str], workers: int = 1) -> tuple[int, f
 
 
 def run_in_virtual_time[T](loop: Loop, work: Coroutine[Any, Any, T]) -> T:
-    task = loop.create_task(work)
+    task: asyncio.Task[T] = loop.create_task(work)
     loop.run_until_idle()
     while not task.done():
         loop.advance_to(cast(float, loop.next_timer()))

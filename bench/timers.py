@@ -14,8 +14,9 @@ from collections import Counter
 from collections.abc import Sequence
 from dataclasses import dataclass
 from datetime import UTC, datetime
-from types import SimpleNamespace
 from typing import Any, cast
+
+from azure.functions.timer import TimerRequest
 
 from shared.app import Adapters, IdempotentApp, Runtime
 from shared.idempotency import Create, Effect, NotPerformed, Occurrence, Operation, UnitOfWork
@@ -79,7 +80,7 @@ async def _bill(loop: Loop, members: Sequence[str], failing: frozenset[str]) -> 
     runtime = Runtime(billing_app(charges, failing), {}, Adapters(store=lambda _: cast(Any, store), clock=clock))
 
     started = time.process_time()
-    await runtime.run_timer(TIMER, SimpleNamespace(past_due=False, schedule_status={"Next": _DUE.isoformat()}))
+    await runtime.run_timer(TIMER, TimerRequest(past_due=False, schedule_status={"Next": _DUE.isoformat()}))
     while (progress := await Progress.read(runtime.consumers[TIMER].consumer)) and progress.begun < progress.total:
         await runtime.resume_timers()
     cpu_seconds = time.process_time() - started

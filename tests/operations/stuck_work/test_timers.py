@@ -26,6 +26,7 @@ from shared.operations.errors import InvalidRequest, ServiceUnavailable
 from shared.operations.risks import Risks
 from shared.operations.stuck_work import timers
 from shared.transports.timers.progress import Progress
+from shared.transports.timers.record import Record
 from tests.support.console import console_for
 from tests.support.terminal import WHY, choices, run, with_reason
 
@@ -34,6 +35,7 @@ from ..endings.triggers import timer_request
 from ..environment.test_exported_connections import clean_shell, select_azd_environment  # noqa: F401
 
 MEMBERS = ["ann", "bob", "cy"]
+CONFLICT = CommitConflict("The record has changed.", index=0)
 
 
 class Gym:
@@ -123,8 +125,9 @@ class Gym:
 
     async def move_to_another_account(self):
         """Do what a restore does to the record."""
-        await self.stage.wait(0)
-        raise NotImplementedError
+        record = await Record.read(self.services.runtime.stores["members"], "billing")
+        record.head.account = "original.documents.azure.com"
+        await record.save()
 
 
 @pytest.fixture
@@ -147,12 +150,7 @@ def summary(groups):
 
 
 def actions_offered(groups):
-    return {
-        choice["arguments"][1:2][0]
-        for group in groups
-        for choice in choices(group["next_step"])
-        if choice["arguments"][1:]
-    }
+    return {word for group in groups for choice in choices(group["next_step"]) for word in choice["arguments"][:2]}
 
 
 async def test_a_healthy_timer_is_listed_and_needs_no_attention(open_gym):
@@ -168,7 +166,7 @@ async def test_a_healthy_timer_is_listed_and_needs_no_attention(open_gym):
 @pytest.mark.parametrize(
     ("fault", "state", "cause"),
     [
-        ("bug", "failing", "KeyError"),
+        ("bug", "failing", "KeyError in "),
         ("bug after the charge", "failing", "KeyError"),
         ("refused", "rejected", "no plan"),
     ],
@@ -377,10 +375,10 @@ async def test_a_late_answer_does_not_retry_a_later_failure(open_gym, tmp_path, 
 @pytest.mark.parametrize(
     ("failures", "is_saved", "error", "outcome", "unfinished"),
     [
-        ([CommitConflict], False, None, "succeeded", 0),
-        ([CommitConflict] * 5, False, ServiceUnavailable, "failed", 1),
-        ([CommitConflict], True, InvalidRequest, "unknown", 0),
-        ([TransientFailure], True, ServiceUnavailable, "unknown", 0),
+        ([CONFLICT], False, None, "succeeded", 0),
+        ([CONFLICT] * 5, False, ServiceUnavailable, "failed", 1),
+        ([CONFLICT], True, InvalidRequest, "unknown", 0),
+        ([TransientFailure("No response.")], True, ServiceUnavailable, "unknown", 0),
     ],
 )
 async def test_the_audit_tells_the_truth_about_a_save_that_fails(
@@ -394,7 +392,7 @@ async def test_the_audit_tells_the_truth_about_a_save_that_fails(
             if is_saved or not remaining:
                 await save(progress)
             if remaining:
-                raise remaining.pop()("No response.")
+                raise remaining.pop()
 
         monkeypatch.setattr(Progress, "save", failing_save)
         changing = timers.change(gym.services, request, await Audit.begin(gym.services, "Why."), Risks())
