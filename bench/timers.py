@@ -12,6 +12,7 @@ import logging
 import time
 from collections import Counter
 from collections.abc import Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from typing import Any, cast
@@ -80,7 +81,8 @@ async def _bill(loop: Loop, members: Sequence[str], failing: frozenset[str]) -> 
     runtime = Runtime(billing_app(charges, failing), {}, Adapters(store=lambda _: cast(Any, store), clock=clock))
 
     started = time.process_time()
-    await runtime.run_timer(TIMER, TimerRequest(past_due=False, schedule_status={"Next": _DUE.isoformat()}))
+    with suppress(NotPerformed):  # A firing raises its first failure, after the other steps have run.
+        await runtime.run_timer(TIMER, TimerRequest(past_due=False, schedule_status={"Next": _DUE.isoformat()}))
     while (progress := await Progress.read(runtime.consumers[TIMER].consumer)) and progress.begun < progress.total:
         await runtime.resume_timers()
     cpu_seconds = time.process_time() - started

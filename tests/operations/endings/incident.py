@@ -41,8 +41,8 @@ WAIT = "wait"
 """The operator fixes the cause, and does what the advice asks for besides commands."""
 ABANDON = "abandon"
 """The cause is fixed, but the client has given up, or nobody starts the timer by hand."""
-GIVING_UP = ("close", "discard", "repair --without")
-FINISHING = ("lift", "resubmit", "repair")
+GIVING_UP = ("close", "discard", "skip", "repair --without")
+FINISHING = ("lift", "resubmit", "repair", "retry")
 MAX_STEPS = 8
 
 

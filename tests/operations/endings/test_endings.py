@@ -26,8 +26,6 @@ def cells(triggers, endings="", variant=""):
 
 LIMITS = {
     Promise.LISTED: [
-        # A record of each run would break correct programs, as test_timer_runs.py shows.
-        *cells("timer due", "crash"),
         # The sender gets an error, and a record of each request would double its cost.
         *cells("http resource webhook batch", "crash"),
         *cells("once-http", "hang crash"),

@@ -15,6 +15,7 @@ from shared.idempotency import (
     Create,
     Done,
     Effect,
+    NotPerformed,
     Occurrence,
     Refused,
     TransientFailure,
@@ -24,13 +25,13 @@ from shared.operations.audit import originals
 from shared.operations.audit.trail import Audit, find_actions
 from shared.operations.errors import InvalidRequest, ServiceUnavailable
 from shared.operations.risks import Risks
-from shared.operations.stuck_work import timers
+from shared.operations.stuck_work import effects, timers
 from shared.transports.timers.progress import Progress
 from shared.transports.timers.record import Record
 from tests.support.console import console_for
 from tests.support.terminal import WHY, choices, run, with_reason
 
-from ..endings.stage import DAY, FUNCTION_TIMEOUT, HOUR, MINUTE, staged
+from ..endings.stage import DAY, HOUR, MINUTE, staged
 from ..endings.triggers import timer_request
 from ..environment.test_exported_connections import clean_shell, select_azd_environment  # noqa: F401
 
@@ -69,6 +70,8 @@ class Gym:
         async def charge(key):
             if fault == "declined":
                 raise Refused("The card was declined.")
+            if fault == "bank down":
+                raise NotPerformed("The bank is down.")
             self.keys.add(key)
             self.charges[occurrence.step, occurrence.due] += 1
 
@@ -118,7 +121,7 @@ class Gym:
     async def follow(self, group, action, **placeholders):
         """Run the group's first suggested command with this action, and let the app act on it."""
         offered = [choice["arguments"] for choice in choices(group["next_step"])]
-        arguments = next(arguments for arguments in offered if arguments[1] == action)
+        arguments = next(arguments for arguments in offered if action in arguments[:2])
         ran = await self.cli(*(placeholders.get(word, word) for word in with_reason(arguments)))
         assert ran.code == 0, ran
         await self.stage.wait(0)
@@ -205,7 +208,7 @@ async def test_a_crash_is_listed_without_advice_to_close_and_ends_by_itself(open
         await gym.next_day()
         gym.faults.clear()
 
-        for seconds in (2 * MINUTE, FUNCTION_TIMEOUT):
+        for seconds in (2 * MINUTE, HOUR):  # before and after the invocation's timeout
             await gym.pass_time(seconds)
             groups = await gym.groups()
             calls = (await gym.cli.json("effects", "list", code=1))["items"]
@@ -242,6 +245,17 @@ async def test_the_call_of_a_skipped_step_stays_listed_until_it_is_closed(open_g
         assert group["command"] == "effects"
         await gym.follow(group, "close")
         assert await gym.groups() == []
+
+
+async def test_a_skipped_step_without_a_call_leaves_nothing_to_close_and_no_claim_to_alert_on(open_gym):
+    async with open_gym(bob="bank down") as gym:
+        await gym.next_day()
+        await gym.follow((await gym.groups())[0], "skip")
+
+        await gym.stage.wait(5 * MINUTE)
+        assert await gym.groups() == []
+        await gym.stage.wait(50 * MINUTE)
+        assert await effects.find(gym.services) == []
 
 
 @pytest.mark.parametrize(("skips", "days"), [(False, 3), (True, 0)])
