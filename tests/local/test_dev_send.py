@@ -148,3 +148,37 @@ def test_a_timer_bills_each_of_1200_tenants_once(tmp_path):
         ran = run_in(folder, "send", "billing", "--times", "2", "--json", "--wait", "400")
         outcomes = [Counter(each["outcome"] for each in run) for run in ran.json["copies"]]
         assert outcomes == [{"processed": 1200}, {"duplicate": 1200}]
+
+
+GYM = """
+from idempotent_consumers import Occurrence, Refused
+from idempotent_consumers.app import IdempotentApp
+
+app = IdempotentApp(database="gym")
+members = app.container("members", partition_key="/member")
+
+
+@app.on_timer("0 0 0 1 1 *", name="billing", container=members, for_each={"id": "member"})
+async def bill(occurrence: Occurrence, work) -> None:
+    if occurrence.step == "m3":
+        raise KeyError("price")
+    if occurrence.step == "m4":
+        raise Refused("No plan.")
+    work.create({"id": f"bill-{occurrence.due.year}"})
+"""
+
+
+def test_a_run_for_many_members_is_summarised_with_its_unfinished_steps(tmp_path):
+    with running(tmp_path, GYM, "warning") as (folder, dev):
+        dev.until("Ready")
+        members = json.dumps([{"id": "member", "member": f"m{number}"} for number in range(30)])
+        assert run_in(folder, "documents", "put", "members", stdin=members).code == 0
+
+        ran = run_in(folder, "send", "billing", "--id", "2025-01-01", "--wait", "200")
+
+        assert ran.code == 1
+        assert "Run 1: 28 processed, 1 rejected, 1 failed." in ran.out.splitlines(), ran.out
+        assert re.search(r"failed .*/m3\)\. KeyError", ran.out)
+        [command] = re.findall(r"^Unfinished steps: .* (timers .*)", ran.out, re.MULTILINE)
+        listed = run_in(folder, *command.split(), "--json").json["items"]
+        assert {step["partition"]: step["state"] for step in listed} == {"m3": "failing", "m4": "rejected"}

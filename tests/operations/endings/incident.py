@@ -6,7 +6,7 @@ from enum import Enum
 
 from .operators import Step
 from .stage import MINUTE
-from .triggers import BAD, HEALTHY, LATER, NAME, Http, Once
+from .triggers import BAD, HEALTHY, LATER, NAME, Http, Once, TimerWithDue
 
 CAUSES = {
     "refused": r"account is closed|Refused",
@@ -226,7 +226,8 @@ class Incident:
         if step.action.startswith("resolve"):
             self._make_true(step)
 
-        self._is_given_up |= step.action in GIVING_UP
+        only_clears_a_report = step.action == "skip" and isinstance(trigger, TimerWithDue)
+        self._is_given_up |= step.action in GIVING_UP and not only_clears_a_report
         if not self._is_given_up:
             trigger.fix()
 
