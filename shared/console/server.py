@@ -15,6 +15,7 @@ from .forms import MAX_BODY
 from .pages import Pages
 from .previews import Previews, SavedPreviews
 from .rendering import CommandLine, Renderer
+from .timers import TimerPage
 
 _LOOPBACK = "127.0.0.1"
 _LARGEST_FORM = 7 * MAX_BODY
@@ -32,6 +33,7 @@ def site(
     renderer = Renderer(auth, services.target, command_line, app_name)
     application = web.Application(middlewares=[auth.guard, renderer.explained], client_max_size=_LARGEST_FORM)
     application.add_routes(Pages(services, renderer).routes())
+    application.add_routes(TimerPage(services, renderer).routes())
     actions = Actions(services, renderer, previews)
     application.add_routes(actions.routes())
     application.on_cleanup.append(actions.stop)
