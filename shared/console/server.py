@@ -15,6 +15,7 @@ from .forms import MAX_BODY
 from .pages import Pages
 from .previews import Previews, SavedPreviews
 from .rendering import ROOT, CommandLine, Renderer
+from .timers import TimerPage
 
 _LOOPBACK = "127.0.0.1"
 _LARGEST_FORM = 7 * MAX_BODY
@@ -35,7 +36,8 @@ def site(
     actions = Actions(services, renderer, previews)
     application.on_cleanup.append(actions.stop)
 
-    routes = [*Pages(services, renderer).routes(), *actions.routes(), web.get("/style.css", _style)]
+    pages = [*Pages(services, renderer).routes(), *TimerPage(services, renderer).routes()]
+    routes = [*pages, *actions.routes(), web.get("/style.css", _style)]
     application.add_routes(web.route(route.method, auth.root + route.path, route.handler) for route in routes)
     return application
 

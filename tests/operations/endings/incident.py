@@ -6,7 +6,7 @@ from enum import Enum
 
 from .operators import Step
 from .stage import MINUTE
-from .triggers import BAD, HEALTHY, LATER, NAME, Http, Once
+from .triggers import BAD, HEALTHY, LATER, NAME, Http, Once, TimerWithDue
 
 CAUSES = {
     "refused": r"account is closed|Refused",
@@ -41,8 +41,8 @@ WAIT = "wait"
 """The operator fixes the cause, and does what the advice asks for besides commands."""
 ABANDON = "abandon"
 """The cause is fixed, but the client has given up, or nobody starts the timer by hand."""
-GIVING_UP = ("close", "discard", "repair --without")
-FINISHING = ("lift", "resubmit", "repair")
+GIVING_UP = ("close", "discard", "skip", "repair --without")
+FINISHING = ("lift", "resubmit", "repair", "retry")
 MAX_STEPS = 8
 
 
@@ -226,7 +226,8 @@ class Incident:
         if step.action.startswith("resolve"):
             self._make_true(step)
 
-        self._is_given_up |= step.action in GIVING_UP
+        only_clears_a_report = step.action == "skip" and isinstance(trigger, TimerWithDue)
+        self._is_given_up |= step.action in GIVING_UP and not only_clears_a_report
         if not self._is_given_up:
             trigger.fix()
 

@@ -26,7 +26,7 @@ def cells(triggers, endings="", variant=""):
 
 LIMITS = {
     Promise.LISTED: [
-        # A record of each run would break correct programs, as test_timer_runs.py shows.
+        # Until the invocation's timeout, a crashed run cannot be told from a slow one.
         *cells("timer due", "crash"),
         # The sender gets an error, and a record of each request would double its cost.
         *cells("http resource webhook batch", "crash"),
