@@ -43,4 +43,4 @@ def connection_name(settings: Mapping[str, str], connection: str, *, is_service_
 def is_disabled(environment: Mapping[str, str], function: str) -> bool:
     """Whether an app setting turns off the function with this name."""
     names = f"AzureWebJobs.{function}.Disabled", f"AzureWebJobs_{function}_Disabled"
-    return any(environment.get(name, "").lower() in ("true", "1") for name in names)
+    return any((find_setting(environment, name) or "").lower() in ("true", "1") for name in names)
