@@ -86,6 +86,24 @@ async def test_a_write_that_ignores_the_fence_conflicts_if_it_cannot_count_as_la
     assert await race.run("add a, put b 9") == [Processed(5)]
 
 
+@pytest.mark.parametrize(("rivals", "runs"), [(1, 1), (3, 1), (4, 2)])
+@virtual_time
+async def test_a_shared_commit_that_loses_the_fence_repeats_its_check_a_few_times_before_its_handlers(rivals, runs):
+    race = Race("", a=pot(1))
+    race.bench.faults.on_commit = [lambda: race.bench.memory.commit("1", [Upsert(FENCE, {})])] * rivals
+
+    assert await race.run("add a, create first", "add a, create second") == [Processed(1)] * 2
+    assert race.bench.store.requests["read"] == runs
+    assert race.bench.store.requests["commit"] == rivals + 1
+
+
+@virtual_time
+async def test_the_repeated_check_notices_a_change_by_the_commit_that_won_the_fence():
+    race = Race("", a=pot(1))
+    before_the_commit(race, Upsert("a", pot(5)), Upsert(FENCE, {}))
+    assert await race.run("add a, create first", "add a, create second") == [Processed(5)] * 2
+
+
 @virtual_time
 async def test_a_store_with_separate_reads_confirms_a_document_after_the_fence():
     """The rival commits between the answers for the document and for the fence."""
