@@ -136,7 +136,7 @@ class Library:
 
     def reset(self) -> None:
         """Rebuild the consumer as a new worker process would, with an empty cache and no history of duplicates."""
-        [function] = functions_for(Runtime(app, {}, self._adapters))
+        function, *_maintenance = functions_for(Runtime(app, {}, self._adapters))
         self._function = function.build().get_user_function()
 
     async def receive(self, message: ServiceBusMessage) -> None:

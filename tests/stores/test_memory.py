@@ -3,7 +3,7 @@
 import pytest
 
 from shared.idempotency import Create, TooLarge
-from shared.stores.items import Limits
+from shared.stores.items import Limits, as_json
 from shared.stores.memory import MemoryStore
 
 
@@ -29,3 +29,14 @@ async def test_the_size_estimate_never_lets_an_oversized_document_through(elemen
     store = MemoryStore(partition_property="orderId", limits=Limits(item_bytes=20_000))
     with pytest.raises(TooLarge):
         await store.commit("1", [Create("a", {"elements": [element] * 10_000})])
+
+
+@pytest.mark.parametrize(
+    "element",
+    ["\x01" * 50, {"\x01" * 50: None}, {"a": "\x01" * 50}, {"é": "\x01é" * 25}, {"": -(2**53)}, -1.1e-300 / 3],
+)
+async def test_a_document_that_is_one_byte_too_large_is_refused(element):
+    body = {"id": "a", "orderId": "1", "elements": [element] * 1000}
+    store = MemoryStore("orderId", limits=Limits(item_bytes=len(as_json(body).encode()) - 1))
+    with pytest.raises(TooLarge):
+        await store.commit("1", [Create("a", body)])

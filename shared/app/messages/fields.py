@@ -16,6 +16,7 @@ from ...idempotency.storage.serialization import to_json
 from ..errors import DeclarationError
 
 SECRETS = (Secret, SecretStr, SecretBytes)
+_WITHOUT_FIELDS = (str, int, float, list, NoneType)
 _WRAPPERS = (Annotated, typing.Required, typing.NotRequired, getattr(typing, "ReadOnly", Annotated))  # new in 3.13
 
 
@@ -79,7 +80,7 @@ def _parsed_from(delivery: Delivery) -> dict[MessageReader, _Parsed]:
 
 def _value(message: object, path: str) -> object:
     for name in path.split("."):
-        if isinstance(message, str | int | float | list | None):
+        if isinstance(message, _WITHOUT_FIELDS):
             return None
         message = message.get(name) if isinstance(message, Mapping) else getattr(message, name)
     return key_value(message)

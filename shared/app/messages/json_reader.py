@@ -1,8 +1,10 @@
 """Parses JSON strictly. Errors give the cause, and never quote a value."""
 
+import codecs
 import json
 from collections import Counter
 from collections.abc import Callable
+from functools import lru_cache, partial
 from math import isfinite
 from typing import Any, NoReturn
 
@@ -23,20 +25,27 @@ def finite_float(text: str) -> float:
 def read_json(body: bytes, parse_float: Callable[[str], object] = finite_float) -> Any:
     """Parse a message's body as UTF-8. Raises `InvalidJson`, also for duplicate fields, NaN and Infinity."""
     try:
-        text = body.decode("utf-8-sig")
+        text = body.removeprefix(codecs.BOM_UTF8).decode()
     except UnicodeDecodeError as error:
         raise InvalidJson(json_problem(error)) from None
-    return _parse(text, parse_float, _unique)
+    return _parse(_decoder_for(parse_float).decode, text)
 
 
 def read_json_file(content: bytes) -> Any:
     """Like `read_json`, but accept every encoding that `json.loads` does, and name a duplicate field."""
-    return _parse(content, finite_float, _unique_in_file)
+    load = partial(json.loads, parse_float=finite_float, parse_constant=_no_constant, object_pairs_hook=_unique_in_file)
+    return _parse(load, content)
 
 
-def _parse(content: str | bytes, parse_float: Callable[[str], object], to_object: Callable[[Any], object]) -> Any:
+@lru_cache
+def _decoder_for(parse_float: Callable[[str], object]) -> json.JSONDecoder:
+    """Building a decoder takes as long as parsing a small message."""
+    return json.JSONDecoder(parse_float=parse_float, parse_constant=_no_constant, object_pairs_hook=_unique)
+
+
+def _parse[T](decode: Callable[[T], Any], content: T) -> Any:
     try:
-        return json.loads(content, parse_float=parse_float, parse_constant=_no_constant, object_pairs_hook=to_object)
+        return decode(content)
     except InvalidJson:
         raise
     except ArithmeticError:

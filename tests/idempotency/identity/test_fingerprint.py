@@ -8,6 +8,7 @@ from hypothesis import assume, given
 from hypothesis import strategies as st
 
 from shared.idempotency import Fingerprint, Form
+from shared.idempotency.identity.fingerprint import canonical
 
 
 def of(text: str | bytes) -> Fingerprint:
@@ -156,6 +157,16 @@ def test_what_has_no_exact_form_is_hashed_raw(body):
     assert Fingerprint.of(body).form is Form.RAW
     assert Fingerprint.of(body) == Fingerprint.of(body)
     assert Fingerprint.of(body) != Fingerprint.of(body + b" ")
+
+
+@pytest.mark.parametrize("first", [{}, {"a": 1}, {"a": 1, "b": "%s"}])
+@pytest.mark.parametrize(
+    "last", [{}, {"a": 20}, {"c": 1}, {"b": 2, "a": [3]}, {"a": 1, "c": 2}, {"a": 1, "b": 2, "c": 3}]
+)
+def test_a_long_array_of_objects_has_the_form_of_its_items(first, last):
+    items = [first] * 10 + [last]
+    forms = [canonical(json.dumps(item).encode()) for item in items]
+    assert canonical(json.dumps(items).encode()) == b"[" + b",".join(forms) + b",]"
 
 
 def test_huge_numbers_stay_exact():
