@@ -131,7 +131,8 @@ async def measured_cell(
     """Return the library's CPU time for a batch, and its ratio to that of the hand-written code."""
     ours: list[float] = []
     theirs: list[float] = []
-    turns = [(with_library(container, convert), ours), (partial(by_hand, container, convert), theirs)]
+    hand_written: Consume = partial(by_hand, container, convert)
+    turns = [(with_library(container, convert), ours), (hand_written, theirs)]
 
     for consume, _ in turns:
         await consume(make_batch())  # warms up

@@ -15,6 +15,7 @@ from pydantic import BaseModel, ConfigDict, Field, computed_field, field_seriali
 
 from shared.idempotency import Effect, LikelyMistake, OutboxMessage, Processed, Reason
 from shared.idempotency.documents import staging
+from shared.idempotency.documents.late_changes import StagedObjects
 
 from .handlers import both_kinds, harness_for, send, stored
 
@@ -455,3 +456,21 @@ async def test_no_call_starts_after_a_caught_error_of_a_write():
     harness = harness_for(steps, effects=[Effect(name="charge")])
     assert (await send(harness)).reason is Reason.FAILED
     assert harness.calls() == []
+
+
+@pytest.mark.parametrize(
+    "change",
+    [
+        lambda first, last: last.update(renamed=last.pop("quantity")),
+        lambda first, last: first.update(sku=last.pop("sku")),
+    ],
+    ids=["to another name", "to the next object"],
+)
+def test_a_value_that_has_only_moved_is_a_change(change):
+    lines = [{"position": 1}, {"sku": "a", "quantity": 2}]
+    objects = StagedObjects()
+    objects.record_write("order", {"id": "order", "lines": lines})
+
+    change(*lines)
+    with pytest.raises(LikelyMistake, match=LATE_CHANGE):
+        objects.check_saved()
