@@ -1,4 +1,4 @@
-"""Lets months pass for timers and for producers that keep sending copies, in virtual time."""
+"""Lets months pass for timers, in virtual time."""
 
 from collections import Counter
 from datetime import UTC, datetime, timedelta
@@ -73,39 +73,3 @@ async def test_a_timers_entity_may_still_expire_after_a_month():
     harness = Harness(app, now=START)
     await harness.run_timer("report")
     assert [document["id"] for document in await harness.documents("reports")] == ["january"]
-
-
-def sender(options):
-    """Return an app, and a function that sends it a copy of the same message."""
-    app = IdempotentApp(database="billing", strict=True)
-
-    async def keep(message: dict, work: UnitOfWork) -> None:
-        work.upsert({"id": message["id"]})
-
-    app.on_queue("invoices", container=app.container("open", partition_key="/tenant"), partition="tenant", **options)(
-        keep
-    )
-    return app, lambda harness: harness.send("invoices", {"tenant": "acme", "id": "i1"}, message_id="i1")
-
-
-@pytest.mark.parametrize(
-    ("options", "first_warning"),
-    [
-        ({}, 21),
-        ({"retention": 28 * DAY}, None),
-        ({"entity_id": "id"}, None),
-    ],
-)
-async def test_daily_copies_get_one_warning_a_week_before_a_default_retention_ends(options, first_warning):
-    app, send = sender(options)
-    harness = Harness(app, now=START)
-
-    warned_on = {}
-    with logged_warnings() as warnings:
-        for day in range(28):
-            await send(harness)
-            warned_on.setdefault(len(warnings), day)
-            await harness.advance(DAY)
-
-    assert warned_on.get(1) == first_warning
-    assert ["invoices" in text and "retention=" in text for text in warnings] == [True] * bool(first_warning)

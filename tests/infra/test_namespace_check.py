@@ -521,6 +521,7 @@ def test_the_printed_edit_ends_the_stop_and_lengthens_the_markers(check, owner, 
         owner.change(entity, **properties)
 
     merge(json.loads(re.search(r"merge this into topology.json.*\n(.*)", check())[1]))
+    topology()
     topology("--check")
     assert check() == ""
     assert {entity: marker_days()[entity] for entity in days} == days

@@ -24,6 +24,7 @@ from shared.idempotency import (
     Retrying,
     SettlementFailed,
     StoreCall,
+    TimerChecked,
     TransientFailure,
 )
 from shared.telemetry.bounded import bounded_id, bounded_text
@@ -42,8 +43,8 @@ def enormous() -> Delivery:
 def enlarged(event: Event) -> Event:
     """Return the telemetry event with a very long value in each field whose text comes from outside the app."""
     match event:
-        case StoreCall() | EffectDone() | OutboxStaged() | OutboxWaiting():  # no field comes from outside the app
-            return event
+        case StoreCall() | EffectDone() | OutboxStaged() | OutboxWaiting() | TimerChecked():
+            return event  # No field comes from outside the app.
         case OutboxSent():
             return replace(event, key=LONG, destination=LONG, message_id=LONG)
         case OutboxParked():

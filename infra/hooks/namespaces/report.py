@@ -28,7 +28,10 @@ _DEFAULT_RULE = "topology-default"
 def problems(found: Sequence[tuple[Need, Difference]]) -> str:
     lines = list(dict.fromkeys(f"  {need.path} {difference.text}" for need, difference in found))
     if edits := _merged_edits(difference for _, difference in found):
-        lines.append("To accept those settings, merge this into topology.json and run `azd up`:")
+        lines.append(
+            "To accept those settings, merge this into topology.json, and run `idempotent-consumers topology` and "
+            "`azd up`:"
+        )
         lines.append(f"  {json.dumps(edits)}")
     return _as_text(lines)
 
