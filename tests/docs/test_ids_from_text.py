@@ -38,10 +38,10 @@ def upload(name):
 
 RECIPES = {
     "record_upload": Recipe(
-        "message-formats.md", "invoice-uploads", "payables", upload, lambda name: "upload-" + quote(name, safe="")
+        "examples/cloud_events.py", "invoice-uploads", "payables", upload, lambda name: "upload-" + quote(name, safe="")
     ),
     "add_invoice_from_any_source": Recipe(
-        "message-formats.md",
+        "examples/cloud_events.py",
         "invoice-events",
         "payables",
         lambda name: {"supplierId": "acme", "invoiceId": name, "cents": 1},
