@@ -7,7 +7,7 @@ its day's second run is in no report. If sales can be that late, for example as 
 In your own queries:
 
 * Filter on your documents' `type`. Otherwise a query also returns and counts markers and the library's other documents.
-* Store amounts as whole cents. A `Decimal` is stored as a string, so "9.00" sorts after "10.00", and `SUM` adds neither.
+* Store amounts as whole cents. A `Decimal` is stored as a string, so "9.00" sorts after "10.00", and has no `SUM`.
 * Store times as `sortable` does. Otherwise 09:00:00Z has no fraction, and sorts after 09:00:00.500000Z.
 * Pass `continuation_token_limit=4`. Otherwise a query can fail once the container is large.
 * Page a sorted query across partitions with `OFFSET` and `LIMIT`, although later pages then cost more. With the SDK's
