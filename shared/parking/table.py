@@ -4,6 +4,9 @@ If the event's body or metadata is too large for the row, it is written to a blo
 
 docs/design.md#parking explains the design. Errors are classified by status code and exception class, never by
 their text.
+
+A table can be searched by reason, partition and consumer, which blobs and a second event hub cannot, and a hub's events
+expire. A Service Bus queue would be a second broker, whose Standard tier allows only 256 KB for a message.
 """
 
 import asyncio

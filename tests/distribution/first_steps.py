@@ -181,7 +181,7 @@ def run_beside_another_host():
 
 
 def protect_an_existing_app():
-    Path("function_app.py").write_text(python_blocks("existing-app.md")[0], encoding="utf-8")
+    Path("function_app.py").write_text(python_blocks("once.md")[0], encoding="utf-8")
     Path("host.json").write_text('{"version": "2.0"}', encoding="utf-8")
     settings = {"AzureWebJobsStorage": "UseDevelopmentStorage=true", "InvoiceQueue": "invoices"}
     Path("local.settings.json").write_text(json.dumps({"Values": settings}), encoding="utf-8")

@@ -19,7 +19,7 @@ from local.stack.launcher import Launcher
 
 from .conftest import APPS, ROOT, run
 
-GUIDE = re.search(r"(?s)```python\n(.*?)```", (ROOT / "docs/existing-app.md").read_text())[1]
+GUIDE = re.search(r"(?s)```python\n(.*?)```", (ROOT / "docs/once.md").read_text())[1]
 UNUSED = ("azure.cosmos", "azure.servicebus", "azure.eventhub", "grpc", "azurefunctions")
 EXTENSION = "import azurefunctions.extensions.bindings.servicebus\n"
 if not util.find_spec("azurefunctions.extensions.bindings"):  # Only `make test-oldest` installs it.

@@ -131,8 +131,8 @@ async def start(exits, folder, settings, source, hub):
 
 @pytest_asyncio.fixture(scope="module", loop_scope="module")
 async def readings(settings, tmp_path_factory):
-    source = source_of("once-bindings.md") + LEDGER + SAVE
-    settings = settings | only("read_batch", "once-bindings.md")
+    source = source_of("examples/once_batches.py") + LEDGER + SAVE
+    settings = settings | only("read_batch", "examples/once_batches.py")
     async with AsyncExitStack() as exits:
         yield await start(exits, tmp_path_factory.mktemp("readings"), settings, source, "readings")
 

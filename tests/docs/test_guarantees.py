@@ -1,4 +1,4 @@
-"""Compares the marker in docs/how-it-works.md with the one that the tutorial's consumer writes to Cosmos DB."""
+"""Compares the marker in docs/guarantees.md with the one that the tutorial's consumer writes to Cosmos DB."""
 
 import json
 import re
@@ -10,7 +10,7 @@ from local.cosmos import Cosmos
 
 from .pages import load, path_of
 
-PAGE = "how-it-works.md"
+PAGE = "guarantees.md"
 
 
 async def test_the_marker_on_the_page_is_the_one_that_the_library_writes(tmp_path):

@@ -1,4 +1,4 @@
-"""Runs the identities of docs/existing-app.md, and the batch example, against the triggers' real arguments."""
+"""Runs the identities of docs/once.md, and the batch example, against the triggers' real arguments."""
 
 import json
 import logging
@@ -21,7 +21,7 @@ from tests.operations.conftest import azurite  # noqa: F401
 from .grid_events import EVENT_SCHEMAS, grid_event
 from .pages import load, path_of
 
-GUIDE = path_of("existing-app.md").read_text()
+GUIDE = path_of("once.md").read_text()
 ROWS = re.findall(r"^\| (.+) \| `(lambda .+)` \|$", re.sub(r"\[([\w ]+)\]\([\w.#-]+\)", r"\1", GUIDE), re.MULTILINE)
 IDENTITIES = {trigger: source for triggers, source in ROWS for trigger in triggers.split(", ")}
 [IMPORTS] = re.findall(r"(?s)```py\n([^`]*)```\n\n\| Trigger ", GUIDE)
@@ -93,13 +93,13 @@ async def test_the_fallback_runs_every_message_without_an_id():
 
 async def test_the_batch_example_continues_after_a_parked_event(caplog):
     caplog.set_level(logging.INFO)
-    page = load("once-bindings.md")
+    page = load("examples/once_batches.py")
     bodies = [b"{}", b'{"id": "s"}']
     await Harness(page.app).call(page.read_batch, [func.EventHubEvent(body=each) for each in bodies])
     assert re.findall(r"Saved (\w+)", caplog.text) == ["s"]
 
 
 def test_the_batch_example_names_its_hub_and_its_connection():
-    functions = load("once-bindings.md").app.get_functions()
+    functions = load("examples/once_batches.py").app.get_functions()
     bindings = [each for function in functions for each in bindings_of(function).values()]
     assert ("readings", "EventHubConnection") in {(b.get("eventHubName"), b.get("connection")) for b in bindings}
