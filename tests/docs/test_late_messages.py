@@ -198,8 +198,12 @@ def log_event(name):
 @pytest.mark.parametrize(
     ("page", "function", "message_for"),
     [
-        ("existing-app.md", "send_invoice", queued_invoice),
-        ("once-bindings.md", "save_order", lambda name: func.QueueMessage(body=json.dumps({"id": name}).encode())),
+        ("once.md", "send_invoice", queued_invoice),
+        (
+            "examples/once_triggers.py",
+            "save_order",
+            lambda name: func.QueueMessage(body=json.dumps({"id": name}).encode()),
+        ),
         ("examples/several_records.py", "read_logs", log_event),
     ],
 )
