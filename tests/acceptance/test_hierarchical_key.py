@@ -12,7 +12,7 @@ from .loyalty import PURCHASES, TENANTS, running
 
 async def test_a_killed_worker_loses_and_doubles_nothing(tmp_path):
     async with (
-        running(app_of("existing-data.md"), tmp_path) as app,
+        running(app_of("existing-resources.md"), tmp_path) as app,
         CosmosClient(app.desk.stack.cosmos.endpoint, EMULATOR_KEY) as cosmos,
     ):
         desk, members = app.desk, cosmos.get_database_client("shop").get_container_client("members")

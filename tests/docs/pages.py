@@ -93,6 +93,6 @@ def load(page: str) -> ModuleType:
 
 def runnable_pages() -> list[str]:
     docs = ROOT / "docs"
-    files = [*docs.rglob("*.md"), *docs.glob("examples/*.py")]
+    files = [*docs.rglob("*.md"), *docs.glob("examples/*.py"), *docs.glob("examples/*/function_app.py")]
     pages = ["README.md", *sorted(file.relative_to(docs).as_posix() for file in files)]
     return [page for page in pages if "node_modules" not in page and source_of(page)]

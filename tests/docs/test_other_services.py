@@ -1,12 +1,13 @@
-"""Runs the test of two services in docs/other-services.md, with apps that both have a module `models`."""
+"""Runs the test of two services in docs/examples/billing, with apps that both have a module `models`."""
 
 from importlib import import_module
 
 import pytest
 
-from .pages import ROOT, files_of, importable, source_of
+from .pages import ROOT, importable, source_of
 
-PAGE = "other-services.md"
+APP = source_of("examples/billing/function_app.py")
+TEST = source_of("examples/billing/test_function_app.py")
 SHOP = """
 from idempotent_consumers.app import IdempotentApp
 
@@ -33,7 +34,7 @@ WITH_CENTS = f"{WITHOUT_CENTS}    cents: int\n"
 
 @pytest.fixture
 def run_recipe(tmp_path, monkeypatch):
-    """Provide a function that runs the page's test beside a shop with this models.py."""
+    """Provide a function that runs the example's test beside a shop with this models.py."""
     shop = tmp_path / "shop"
     shop.mkdir()
     (shop / "function_app.py").write_text(SHOP)
@@ -43,7 +44,7 @@ def run_recipe(tmp_path, monkeypatch):
 
     async def run(shop_models):
         (shop / "models.py").write_text(shop_models)
-        with importable(files_of(PAGE) | {"function_app": f"import models\n{source_of(PAGE)}", "models": WITH_CENTS}):
+        with importable({"test_function_app": TEST, "function_app": f"import models\n{APP}", "models": WITH_CENTS}):
             await import_module("test_function_app").test_a_refund_in_the_shop_is_credited_once()
 
     return run

@@ -1,4 +1,4 @@
-"""Checks the changelog's headings, and runs the git commands of docs/upgrading.md."""
+"""Checks the changelog's headings, and runs the git commands of docs/changes.md."""
 
 import os
 import re
@@ -12,7 +12,7 @@ from tests.compat.recorded import RELEASES
 
 from .pages import ROOT, path_of
 
-PAGE = path_of("upgrading.md").read_text()
+PAGE = path_of("changes.md").read_text()
 [CONNECT] = re.findall(r"^git fetch .*", PAGE, re.MULTILINE)
 [PULL] = re.findall(r"^git pull .*? main", PAGE, re.MULTILINE)
 IDENTITY = {f"GIT_{role}_{part}": "shop" for role in ("AUTHOR", "COMMITTER") for part in ("NAME", "EMAIL")}

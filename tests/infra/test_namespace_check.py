@@ -422,7 +422,7 @@ def test_a_subscription_with_sessions_gets_an_ordered_topic(check, resource_mana
     assert owner.properties(TOPIC)["supportOrdering"]
 
 
-GUIDE = "other-services.md"
+BILLING = "examples/billing"
 RECORDING_AZ = 'az() { printf "\'%s\' " "$@"; echo; }'
 
 
@@ -463,8 +463,7 @@ def run_az_servicebus(owner, command, subscription, take):
 
 @pytest.mark.parametrize("put_rule", [deletes_default, replaces_default])
 def test_the_guides_commands_for_the_owner_fulfil_its_request(check, resource_manager, put_rule):
-    section = path_of(GUIDE).read_text().partition("## If you own the namespace")[2]
-    commands = re.search(r"(?s)```sh\n(.*?)```", section)[1]
+    commands = path_of(f"{BILLING}/fulfil_request.sh").read_text()
     variables = {"PATH": os.defpath, "NAMESPACE_ID": BUS, "APP_ID": PRINCIPAL, "OPERATORS_ID": OPERATORS}
     calls = subprocess.check_output(["/bin/sh", "-c", f"{RECORDING_AZ}\n{commands}"], env=variables, text=True)  # noqa: S603
 
@@ -472,7 +471,7 @@ def test_the_guides_commands_for_the_owner_fulfil_its_request(check, resource_ma
     for line in calls.splitlines():
         run_az(owner, line)
 
-    assert check(source_of(GUIDE), {"EXISTING_SERVICE_BUS": BUS}) == ""
+    assert check(source_of(f"{BILLING}/function_app.py"), {"EXISTING_SERVICE_BUS": BUS}) == ""
     assert owner.scopes_of(OPERATORS, "Data Receiver") == {f"{BUS}/topics/shop-events/subscriptions/billing"}
     assert owner.scopes_of(OPERATORS, "Data Sender") == {f"{BUS}/topics/shop-events"}
 

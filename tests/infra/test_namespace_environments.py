@@ -17,7 +17,7 @@ from .test_environments import advice, azure, checkout  # noqa: F401
 from .topologies import HUB, HUBS, QUEUES
 from .tree import ROOT
 
-GUIDE = "other-services.md"
+GUIDE = "existing-resources.md"
 ADDRESS = "ServiceBusConnection__fullyQualifiedNamespace"
 HOST = "platform-bus.servicebus.windows.net"
 NEW_NAMESPACE = "new, empty Service Bus namespace"
@@ -49,12 +49,12 @@ def test_the_guides_second_service_is_deployed_once_its_request_is_fulfilled(azu
     assert run_in(tmp_path, "init", "billing").code == 0
     copy_sources(tmp_path / "billing", billing.folder)
     (billing.folder / "infra/hooks/prepackage.py").write_text("")
-    (billing.folder / "function_app.py").write_text(source_of(GUIDE))
+    (billing.folder / "function_app.py").write_text(source_of("examples/billing/function_app.py"))
     (billing.folder / "topology.json").unlink()
     assert run_in(billing.folder, "topology").code == 0
 
     guide = path_of(GUIDE).read_text()
-    first, second, _ = re.findall(r"(?s)```sh\n(.*?)```", guide)
+    first, second = re.findall(r"(?s)```sh\n(.*?)```", guide)
     first = first.replace("<address>", "billing@example.org")
     *preparation, up = map(unchained, first.replace("<project>", "billing").replace("<id>", BUS).splitlines())
     billing.run(*preparation)
@@ -63,7 +63,7 @@ def test_the_guides_second_service_is_deployed_once_its_request_is_fulfilled(azu
     assert azure.changes == [("provision", "rg-billing-dev")]
 
     owner.fulfil(stop)
-    assert "Warning" not in billing.run(unchained(second.splitlines()[0]))
+    assert "Warning" not in billing.run(second.partition(" && ")[0])
     assert azure.settings("rg-billing-dev")[ADDRESS] == HOST
     billing.run("azd down --purge")
     assert [change for change, _ in azure.changes] == ["provision", "upload", "delete"]

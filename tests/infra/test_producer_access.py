@@ -48,7 +48,7 @@ def test_the_commands_assign_the_sender_role_on_each_entity_and_print_its_addres
     (tmp_path / "bin/az").write_text(AZ)
     (tmp_path / "bin/az").chmod(0o755)
 
-    section = path_of("access.md").read_text().partition("## Let a producer send")[2]
+    section = path_of("deploying.md").read_text().partition("## Let a producer send")[2]
     environment = {
         "PATH": f"{tmp_path}/bin:{os.defpath}",
         "PRODUCER_ID": "producer",
