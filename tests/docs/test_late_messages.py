@@ -23,6 +23,7 @@ from .pages import ROOT, app_of, files_of, imported, load
 DELAY = timedelta(days=13)
 """An operator may take this long to resubmit a message."""
 OLDER, NEWER = 1, 20
+BILLING = "examples/billing/function_app.py"
 STARTER = ROOT / "shared/operations/project/starter/function_app.py.template"
 OWNERS = ["account_id", "card_id", "customer_id", "parcel_id", "supplier_id", "supplierId", "tenant", "voucher_id"]
 
@@ -71,7 +72,7 @@ async def values(harness, container, field):
         ("consumers.md", "card-loads", "gift-cards", "amount", ["21"]),
         ("consumers.md", "card-fees", "gift-cards", "amount", ["-21"]),
         ("event-hubs.md", "scans", "parcels", "count", [2]),
-        ("existing-data.md", "purchases", "members", "points", [21]),
+        ("existing-resources.md", "purchases", "members", "points", [21]),
         ("message-formats.md", "payables", "payables", "cents", [21]),
         ("message-formats.md", "invoice-events", "payables", "cents", [1, 20, 21]),
         ("producers.md", "invoices", "suppliers", "cents", [21]),
@@ -97,7 +98,7 @@ async def test_a_late_message_ends_as_documented(page, source, container, field,
         ("documents.md", "club-visits", None, "coupons", {"id": "membership"}, "visits", [2]),
         ("failures.md", "returns", None, "customers", {"id": "total", "cents": 100}, "cents", [79]),
         ("testing.md", "credit-events", "Purchased", "credit", {"id": "limit", "cents": 100}, "cents", [21, 100]),
-        ("other-services.md", "shop-events", "Refunded", "accounts", {"id": "credit", "cents": 100}, "cents", [121]),
+        (BILLING, "shop-events", "Refunded", "accounts", {"id": "credit", "cents": 100}, "cents", [121]),
     ],
 )
 async def test_a_late_message_counts_once_beside_a_stored_document(
