@@ -1,4 +1,4 @@
-"""Tests the handlers in docs/effects.md with concurrent messages."""
+"""Tests the handlers in docs/effects.md and its aiohttp client with concurrent messages."""
 
 import asyncio
 import socket
@@ -15,6 +15,7 @@ from shared.testing import Harness, verify
 
 from .pages import load
 
+CLIENT = "examples/aiohttp_client.py"
 AFTER_THE_PROVIDERS_KEYS = timedelta(days=13)
 
 
@@ -44,9 +45,27 @@ def provider():
 
 
 @pytest.fixture
-def harness(provider):
+def client(provider):
+    example = load(CLIENT)
+    example.call_provider = provider.request
+    return example
+
+
+@pytest.fixture
+def club(client):
+    return Harness(client.app, real_effects=True)
+
+
+@pytest.fixture
+def harness(client, monkeypatch):
+    """Run the guide's handlers with the example's client and effect, as a reader with a real provider would."""
+
+    async def charge_card(payment, idempotency_key):
+        return await client.transfer({"account": payment["card"], "cents": -payment["cents"]}, idempotency_key)
+
+    monkeypatch.setattr("idempotent_consumers.Effect", client.transfer_effect)
     page = load("effects.md")
-    page.call_provider = provider.request
+    page.charge_card = charge_card
     return Harness(page.app, real_effects=True)
 
 
@@ -54,11 +73,11 @@ def buy(harness, card):
     return harness.send("memberships", {"customer_id": "c", "card": card, "cents": 5}, message_id=card)
 
 
-async def test_only_the_card_that_gets_the_membership_pays(harness, provider):
-    assert (await buy(harness, "empty")).result == "declined"
-    outcomes = await asyncio.gather(*(buy(harness, card) for card in "abcabc"))
+async def test_only_the_card_that_gets_the_membership_pays(club, provider):
+    assert (await buy(club, "empty")).result == "declined"
+    outcomes = await asyncio.gather(*(buy(club, card) for card in "abcabc"))
     assert sorted(each.result for each in outcomes) == ["already a member"] * 4 + ["sold"] * 2
-    winner = (await harness.get("customers", "c", "membership"))["card"]
+    winner = (await club.get("customers", "c", "membership"))["card"]
     for card in "abc":
         assert sum(cents for account, cents in provider.transfers if account == card) == (-5 if card == winner else 0)
     assert any(cents > 0 for _, cents in provider.transfers)
@@ -67,9 +86,7 @@ async def test_only_the_card_that_gets_the_membership_pays(harness, provider):
 async def test_two_purchases_of_one_membership_pass_verify():
     repaid = set()
     messages = [("memberships", {"customer_id": "c", "card": card, "cents": 5}) for card in "ab"]
-    await verify(
-        load("effects.md").app, messages, effects={"repay": lambda call: repaid.add(tuple(call.args[0].values()))}
-    )
+    await verify(load(CLIENT).app, messages, effects={"repay": lambda call: repaid.add(tuple(call.args[0].values()))})
     assert repaid == {("a", 5), ("b", 5)}
 
 
@@ -130,12 +147,12 @@ async def test_a_declined_share_of_a_bill_becomes_a_debt_that_a_late_copy_does_n
 
 async def test_payments_and_debt_add_up_when_a_declined_bill_races_with_a_collection():
     def charge(call):
-        if call.request["account"] == "empty":
+        if call.request["card"] == "empty":
             raise Refused("The payment was declined.")
         return {"id": "t"}
 
     def invariant(run):
-        paid = -sum(call.request["cents"] for call in run.calls("charge"))
+        paid = sum(call.request["cents"] for call in run.calls("charge"))
         assert (paid, run.get("customers", "c", "debt")["cents"]) == (1, 320)
 
     messages = [
@@ -147,16 +164,16 @@ async def test_payments_and_debt_add_up_when_a_declined_bill_races_with_a_collec
     await verify(app, messages, documents=documents, effects={"charge": charge}, invariant=invariant, schedules=0)
 
 
-async def test_a_late_purchase_of_a_sold_membership_is_not_charged(harness, provider):
-    await buy(harness, "b")
-    await harness.advance(AFTER_THE_PROVIDERS_KEYS)
+async def test_a_late_purchase_of_a_sold_membership_is_not_charged(club, provider):
+    await buy(club, "b")
+    await club.advance(AFTER_THE_PROVIDERS_KEYS)
 
-    assert (await buy(harness, "a")).result == "already a member"
+    assert (await buy(club, "a")).result == "already a member"
     assert provider.transfers == [("b", -5)]
 
 
 async def test_a_declined_repayment_is_left_to_an_operator():
-    harness = Harness(load("effects.md").app, effects={"repay": Refused("The card is closed.")})
+    harness = Harness(load(CLIENT).app, effects={"repay": Refused("The card is closed.")})
     await asyncio.gather(buy(harness, "a"), buy(harness, "b"))
     assert [rejected.reason for rejected in harness.rejected()] == ["Unaccounted"]
 
@@ -172,8 +189,8 @@ async def test_a_late_copy_of_a_checkout_is_not_charged():
 
 
 async def test_a_declined_checkout_is_rejected_without_a_receipt():
-    harness = Harness(load("effects.md").app, effects={"charge": Refused("The payment was declined.")})
-    await harness.send("checkouts", {"customer_id": "c", "cents": 5})
+    harness = Harness(load("effects.md").app, real_effects=True)
+    await harness.send("checkouts", {"customer_id": "c", "cents": 100_001})
 
     assert [rejected.reason for rejected in harness.rejected()] == ["Refused"]
     assert await harness.documents("customers") == []
@@ -181,7 +198,7 @@ async def test_a_declined_checkout_is_rejected_without_a_receipt():
 
 @pytest.mark.parametrize("is_async", [True, False])
 async def test_named_calls_are_each_applied_once_although_the_handler_runs_twice(is_async):
-    app = IdempotentApp(database="bank", strict=True)
+    app = IdempotentApp(database="bank")
     accounts = app.container("accounts", partition_key="/account")
     requests = []
     failures = [ConnectionError()]
@@ -212,7 +229,7 @@ async def test_named_calls_are_each_applied_once_although_the_handler_runs_twice
 
 
 async def test_a_refused_connection_is_not_performed():
-    page = load("effects.md")
+    page = load(CLIENT)
     with socket.socket() as not_listening:
         not_listening.bind(("127.0.0.1", 0))
         page.payments_url = SimpleNamespace(value=f"http://127.0.0.1:{not_listening.getsockname()[1]}")
@@ -224,7 +241,7 @@ async def test_the_client_works_over_http():
     async def respond(_):
         return web.json_response({"id": "t"})
 
-    page, app = load("effects.md"), web.Application()
+    page, app = load(CLIENT), web.Application()
     app.add_routes([web.post("/transfers", respond), web.get("/transfers/known", respond)])
     async with TestServer(app) as server:
         page.payments_url = SimpleNamespace(value=str(server.make_url("")))

@@ -57,7 +57,7 @@ async def test_a_declared_caller_survives_key_rotation(harness):
 
 
 async def test_each_declared_caller_of_a_shared_wallet_has_its_own_keys():
-    app = IdempotentApp(database="shop", strict=True)
+    app = IdempotentApp(database="shop")
     wallets = app.container("wallets", partition_key="/walletId")
     route = "wallets/{wallet}/top-ups"
     on_top_up = app.on_http(

@@ -4,14 +4,13 @@ import asyncio
 import hmac
 import json
 from datetime import timedelta
-from importlib import import_module
 from itertools import product
 
 import pytest
 
 from shared.testing import Harness
 
-from .pages import app_of, files_of, importable, load
+from .pages import load
 
 SECRETS = dict.fromkeys(["StripeSecret", "BankSecret", "GitHubSecret", "SlackSecret", "GraphClientState"], "secret")
 
@@ -65,8 +64,8 @@ def bank(harness, n, copy, amount=5, secret=b"secret"):
 
 RECEIVERS = {
     event_grid: ("http.md", "review-photos", "bytes"),
-    stripe: ("http.md", "wallets", "amount"),
-    bank: ("http.md", "wallets", "amount"),
+    stripe: ("examples/stripe.py", "wallets", "amount"),
+    bank: ("examples/signed_webhook.py", "wallets", "amount"),
     github: ("examples/github.py", "repositories", "count"),
     slack: ("examples/slack.py", "channels", "count"),
     graph: ("examples/microsoft_graph.py", "mailboxes", "count"),
@@ -239,9 +238,3 @@ async def test_a_custom_handshake_answers_the_challenge_and_reaches_no_handler()
     harness = harness_for(bank)
     response = await harness.request("POST", "webhooks/bank", headers={"X-Challenge": "c"})
     assert (response.status_code, response.body, await total(harness, bank)) == (200, b"c", 0)
-
-
-async def test_the_documented_test_of_a_signed_webhook_passes():
-    with importable(files_of("http.md") | {"function_app": app_of("http.md")}):
-        tests = import_module("test_stripe")
-    await tests.test_a_paid_invoice_tops_up_the_wallet()

@@ -12,8 +12,8 @@ from tests.docs.pages import load
 
 app = IdempotentApp(database="shop", topology=Topology.from_json({"queues": {"orders": {"maxDeliveryCount": 2}}}))
 accounts = app.container("accounts", partition_key="/account")
-guide = load("effects.md")
-"""The provider is called with the client from this guide."""
+guide = load("examples/aiohttp_client.py")
+"""The provider is called with the client from this example of the manual."""
 causes = set[str]()
 
 
