@@ -34,6 +34,7 @@ def functions(schedule, key="/memberId", **options):
         (DAILY, {"for_each": {}}, "field values"),
         (DAILY, {"for_each": "member"}, "field values"),
         (DAILY, {"for_each": {"id": ["member"]}}, "same filter as `find`"),
+        (DAILY, {"for_each": {"type": "hire", "status": "out"}}, "selects by status.*catch_up=True"),
         (DAILY, {"for_each": MEMBER, "partition": "step"}, "Remove partition="),
         (DAILY, {"for_each": MEMBER, "key": "/id", "entity_id": "step"}, "marker in each partition"),
         (DAILY, {"for_each": MEMBER, "max_concurrency": 0}, "from 1 to 16"),
@@ -59,3 +60,15 @@ def test_a_mistake_is_refused_with_its_remedy(schedule, options, remedy):
 )
 def test_only_a_timer_with_a_record_adds_resume_timers(schedule, options, is_resumed):
     assert ("resume_timers" in functions(schedule, **options)) == is_resumed
+
+
+@pytest.mark.parametrize(
+    "options",
+    [
+        {"for_each": {"id": "member", "type": "person"}},
+        {"for_each": {"kind": "member"}, "catch_up": True},
+        {"for_each": {"status": "active"}, "catch_up": False},
+    ],
+)
+def test_a_filter_is_accepted_if_it_lasts_or_the_timer_states_its_intent(options):
+    assert "tick" in functions(DAILY, **options)
