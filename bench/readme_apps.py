@@ -1,4 +1,4 @@
-"""Reads the two apps from the main README, so that the benchmarks measure the code that it shows."""
+"""Reads the apps from the main README, so that the benchmarks measure the code that it shows."""
 
 import re
 from pathlib import Path
@@ -14,7 +14,7 @@ def _example(containing: str) -> str:
 
 def new_app() -> str:
     """Return the `function_app.py` whose function `deposit` reads a Service Bus queue."""
-    return _example("@app.on_queue(")
+    return _example("def deposit(")
 
 
 def once_app() -> str:
