@@ -24,6 +24,7 @@ param tags object
 // adds ':number' to a numeric path, as in '/tenantId,/userId:number'. Cosmos DB needs the paths without that suffix.
 var keyPaths = toObject(containers, entry => entry.key, entry => split(replace(entry.value.partitionKeyPath, ':number', ''), ','))
 
+// checkov's CKV_AZURE_101 fails on purpose: the account is public unless PRIVATE_NETWORKING is set, but it accepts no keys.
 resource account 'Microsoft.DocumentDB/databaseAccounts@2025-04-15' = {
   name: name
   location: location

@@ -18,6 +18,11 @@ param tags object
 
 var packageContainer = 'app-package'
 
+// These checks of checkov fail on purpose:
+// CKV_AZURE_35: the account is public unless PRIVATE_NETWORKING is set, but it accepts no keys.
+// CKV_AZURE_36: no trusted service needs to bypass the firewall.
+// CKV_AZURE_43: the scanner cannot evaluate the name.
+// CKV_AZURE_206: redundancy costs more, so it needs ZONE_REDUNDANT.
 resource account 'Microsoft.Storage/storageAccounts@2025-06-01' = {
   name: name
   location: location

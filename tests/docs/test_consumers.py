@@ -36,10 +36,17 @@ async def test_an_impossible_amount_is_rejected(amount):
 
 async def test_each_type_of_card_change_reaches_its_handler():
     harness = Harness(load("consumers.md").app)
-    for subject, frozen in {"Issued": False, "Frozen": True, "audit.read": True, "Unfrozen": False}.items():
-        await harness.send("card-changes", {"card_id": "a"}, subject=subject)
+    changes = {"Issued": False, "Frozen": True, "audit.read": True, "Unfrozen": False}
+    for revision, (subject, frozen) in enumerate(changes.items(), start=1):
+        await harness.send("card-changes", {"card_id": "a", "revision": revision}, subject=subject)
         assert (await harness.get("gift-cards", "a", "status"))["frozen"] is frozen
     assert harness.rejected() == []
+
+
+async def test_a_type_without_a_handler_is_rejected():
+    harness = Harness(load("consumers.md").app)
+    await harness.send("card-changes", {"card_id": "a", "revision": 1}, subject="Expired")
+    assert [rejected.reason for rejected in harness.rejected()] == ["Malformed"]
 
 
 async def test_a_fee_and_its_copy_count_once():

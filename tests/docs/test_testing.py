@@ -1,15 +1,18 @@
 """Checks that the tests in docs/testing.md find the mistakes that the page says they find."""
 
-import re
 from importlib import import_module
+from unittest.mock import AsyncMock
 
 import pytest
 
+from shared.idempotency import Refused
 from shared.testing import Harness
+from tests.manual.transcript import Edit, steps_of
 
-from .pages import app_of, files_of, importable, load
+from .pages import app_of, files_of, importable, imported, load, path_of, source_of
 
 REVISIONS = 'not current or current["revision"] < rating["revision"]'
+FAILING_CLIENT = "examples/failing_client.py"
 REPAYMENT_HANDLER = "async def repay_credit("
 ON_CONNECTION_ERROR = """
 import functools
@@ -36,12 +39,13 @@ def documented(module, app):
         return import_module(module)
 
 
-async def test_the_documented_race_is_found_and_reading_through_work_removes_it():
+async def test_the_documented_race_is_found_only_after_the_documented_edit():
     app = app_of("testing.md")
+    await documented("test_races", app).test_a_purchase_races_with_a_lower_limit()
+
+    [edit] = [step for step in steps_of(path_of("testing.md").read_text()) if isinstance(step, Edit)]
     with pytest.raises(AssertionError, match="matches no serial order"):
-        await documented("test_races", app).test_a_purchase_races_with_a_lower_limit()
-    corrected = re.sub("documents = .*credit.store.find.*", "documents = await work.find()", app)
-    await documented("test_races", corrected).test_a_purchase_races_with_a_lower_limit()
+        await documented("test_races", edit.applied_to(app)).test_a_purchase_races_with_a_lower_limit()
 
 
 @pytest.mark.parametrize(
@@ -67,7 +71,7 @@ async def test_a_lost_revision_passes_without_the_invariant():
 
 
 async def test_the_documented_outage_passes_for_the_correct_handler():
-    await documented("test_outage", app_of("testing.md")).test_a_repayment_is_applied_once_after_an_outage()
+    await load(FAILING_CLIENT).test_a_repayment_is_applied_once_after_an_outage()
 
 
 @pytest.mark.parametrize(
@@ -78,8 +82,8 @@ async def test_the_documented_outage_passes_for_the_correct_handler():
     ],
 )
 async def test_the_documented_outage_finds_a_retry_and_a_caught_exception(decorator, failure):
-    app = app_of("testing.md").replace(REPAYMENT_HANDLER, f"{decorator}\n{REPAYMENT_HANDLER}")
-    tests = documented("test_outage", ON_CONNECTION_ERROR + app)
+    app = source_of(FAILING_CLIENT).replace(REPAYMENT_HANDLER, f"{decorator}\n{REPAYMENT_HANDLER}")
+    tests = imported(ON_CONNECTION_ERROR + app)
     with pytest.raises(AssertionError, match=failure):
         await tests.test_a_repayment_is_applied_once_after_an_outage()
 
@@ -104,5 +108,10 @@ async def test_a_sender_cannot_make_a_rating_expire():
     assert "ttl" not in await harness.get("credit", "c1", "rating")
 
 
-async def test_the_documented_test_of_a_declined_mail_passes():
-    await documented("test_mail", app_of("testing.md")).test_the_rating_is_not_stored_if_the_mail_is_declined()
+async def test_the_rating_is_not_stored_if_the_mail_is_declined():
+    page = load("testing.md")
+    declined = {"rating-mail": Refused("Unknown address.")}
+    harness = Harness(page.app, dependencies={page.rating_mailer: AsyncMock()}, effects=declined)
+    await harness.send("credit-ratings", {"customer_id": "c1", "grade": "A", "revision": 1})
+    assert len(harness.calls("rating-mail")) == 1
+    assert await harness.get("credit", "c1", "rating") is None
