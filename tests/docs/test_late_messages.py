@@ -110,7 +110,7 @@ async def test_a_late_message_counts_once_beside_a_stored_document(
 
 
 async def test_a_repayment_whose_score_is_refused_is_rejected_whole():
-    page = load("testing.md")
+    page = load("examples/failing_client.py")
     bureau = AsyncMock()
     bureau.score.side_effect = Refused("The customer is unknown.")
     harness = Harness(page.app, dependencies={page.credit_bureau: bureau})
@@ -122,7 +122,7 @@ async def test_a_repayment_whose_score_is_refused_is_rejected_whole():
 
 
 async def test_a_late_repayment_counts_once():
-    page = load("testing.md")
+    page = load("examples/failing_client.py")
     bureau = AsyncMock()
     bureau.score.return_value = 700
     harness = Harness(page.app, dependencies={page.credit_bureau: bureau})
@@ -132,16 +132,10 @@ async def test_a_late_repayment_counts_once():
     assert await values(harness, "credit", "cents") == [-21]
 
 
-@pytest.mark.parametrize(
-    ("options", "is_frozen"), [("", False), (', versions=Versions("revision", entity="card_id")', True)]
-)
-async def test_a_late_issue_unfreezes_a_card_unless_the_handlers_check_versions(options, is_frozen):
-    source = app_of("consumers.md").replace(
-        "class GiftCard(BaseModel):", "class GiftCard(BaseModel):\n    revision: int"
-    )
-    for last_option in ('ignore=["audit.*"]', 'subject=["Issued", "Unfrozen"]'):
-        source = source.replace(last_option, last_option + options)
-    harness = Harness(imported(f"from idempotent_consumers import Versions\n{source}").app)
+@pytest.mark.parametrize(("versions", "is_frozen"), [("None", False), ("card_versions", True)])
+async def test_a_late_issue_unfreezes_a_card_unless_the_handlers_check_versions(versions, is_frozen):
+    source = app_of("consumers.md").replace("versions=card_versions", f"versions={versions}")
+    harness = Harness(imported(source).app)
 
     await harness.send("card-changes", message(NEWER), subject="Frozen")
     await harness.send("card-changes", message(OLDER), subject="Issued")
@@ -150,9 +144,9 @@ async def test_a_late_issue_unfreezes_a_card_unless_the_handlers_check_versions(
 
 
 def service_with(rates):
-    """Return a harness for the app of whole-service.md. `rates` returns each response of its provider."""
-    files = files_of("whole-service.md")
-    service = imported(files["function_app"], files)
+    """Return a harness for the blueprints of consumers.md. `rates` returns each response of the provider."""
+    page = (ROOT / "docs/consumers.md").read_text()
+    service = imported(page.split("```py\n")[1].partition("```")[0], files_of("consumers.md"))
     client = httpx.AsyncClient(base_url="http://rates.test", transport=httpx.MockTransport(rates))
     settings = {"MaxCents": "10000", "RatesUrl": "http://rates.test"}
     return Harness(service.app, settings=settings, dependencies={service.resources.rates: client})
