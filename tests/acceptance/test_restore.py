@@ -11,6 +11,8 @@ import sqlite3
 import sys
 from contextlib import AsyncExitStack, closing
 from datetime import UTC, datetime, timedelta
+from pathlib import Path
+from tempfile import TemporaryDirectory
 
 import aiohttp
 import pytest
@@ -28,6 +30,7 @@ from tests.infra.conftest import VERSION
 from tests.infra.resource_manager import serving
 from tests.infra.tree import INFRA, ROOT
 from tests.support.replay_entries import dated
+from tests.support.restore_script import SCRIPT, keys_query
 from tests.support.source_folders import copy_sources
 from tests.support.templates import escaped
 from tests.support.waiting import eventually
@@ -35,10 +38,9 @@ from tests.support.waiting import eventually
 from .test_deployments import Machine, install
 
 PAGE = (ROOT / "docs/recovery.md").read_text()
-RESTORE, COPY_ROLES, SWITCH, FREE_KEYS = re.findall(r"```sh\n(.*?)```", PAGE, re.DOTALL)
+RESTORE, COPY_ROLES, SWITCH, FIND_KEYS, FREE_KEYS = re.findall(r"```sh\n(.*?)```", PAGE, re.DOTALL)
 ENTRY = re.search(r'```json\n("Cosmos.*?)```', PAGE, re.DOTALL)[1]
 ORDERS = re.search(r'"orders.jsonl"\n(.*?)```', PAGE, re.DOTALL)[1]
-QUERY = re.search(r'"keys.kql"\n(.*?)```', PAGE, re.DOTALL)[1]
 FIND_MARKERS = re.search(r"```sql\n(.*?)```", PAGE, re.DOTALL)[1]
 REPLAY = re.search(r"idempotent-consumers replay .* --journal .*", PAGE)[0]
 DOCTOR, STATUS = re.findall(r"`(idempotent-consumers \w+)`", PAGE.partition("## Restoring")[2].partition("###")[0])
@@ -204,7 +206,8 @@ class Shop:
         """Run the guide's commands with the settings file that the hook wrote last."""
         content = {"DeployedValues": True, "Values": self.local(self.written["Values"])}
         (self.folder / ".azure/dev/settings.json").write_text(json.dumps(content))
-        return self.machine.run("sh", "-c", commands.replace("<new account>", "shop-restored"), code=code)
+        commands = commands.replace("<new account>", "shop-restored").replace("<environment>", "dev")
+        return self.machine.run("sh", "-c", commands, code=code)
 
     def switch_account(self):
         """Point the app and the commands at the restored account, as the guide does."""
@@ -256,13 +259,16 @@ class Shop:
 
     def logged_keys(self, outcome):
         """Apply the guide's query to the log of the app's latest start."""
-        prefix = re.search(r"startswith '(.*)'", QUERY)[1].replace("processed", outcome)
-        pattern = re.search(r"extract\(@'(.*)', 1, message\)", QUERY)[1]
+        with TemporaryDirectory() as folder:
+            query = keys_query(Path(folder), outcome)
+        prefix = re.search(r"startswith '(.*)'", query)[1]
+        pattern = re.search(r"extract\(@'(.*)', 1, message\)", query)[1]
         log = (self.launcher.logs / "host.log").read_text()
         return {re.search(pattern, line)[1] for line in log.splitlines() if prefix in line}
 
     def free(self, keys):
         (self.folder / "rows.tsv").write_text("".join(f"{key}\n" for key in keys))
+        self.follow(FIND_KEYS)
         self.follow(FREE_KEYS)
 
 
@@ -309,8 +315,8 @@ async def shop(tmp_path, app_source):
         azure = exits.enter_context(serving())
         machine = Machine(tmp_path / "shop", install(tmp_path / "library", azure, 1), azure)
         copy_sources(machine.library / "infra", machine.folder / "infra")
-        for name in ("azure.yaml", "host.json"):
-            shutil.copy(ROOT / name, machine.folder)
+        for file in (ROOT / "azure.yaml", ROOT / "host.json", SCRIPT):
+            shutil.copy(file, machine.folder)
         (machine.folder / ".python-version").write_text(VERSION)
         (machine.folder / "function_app.py").write_text(app_source)
         machine.cli("topology")

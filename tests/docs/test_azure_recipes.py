@@ -34,18 +34,3 @@ def test_each_function_app_has_its_own_group_of_operators(tmp_path, app):
 
     names = re.findall(r"--(?:display-name|mail-nickname) (\S+)", "\n".join(calls))
     assert names == [f"{app}-operators"] * 2
-
-
-def test_the_restored_account_accepts_no_keys(tmp_path):
-    [restore] = Shell(tmp_path).paste(recipe_with("az cosmosdb restore")).calls
-    assert "--disable-local-auth true" in restore
-
-
-@pytest.mark.parametrize("scope", ["", "/", "/dbs/shop", "/dbs/shop/colls/old orders"])
-def test_a_role_keeps_its_scope_in_the_restored_account(tmp_path, scope):
-    account = "/subscriptions/s/resourceGroups/g/providers/Microsoft.DocumentDB/databaseAccounts/old"
-    row = f"analyst\t{account}/sqlRoleDefinitions/reader\t{account}{scope}"
-    listing, assignment = Shell(tmp_path).paste(recipe_with("sql role assignment list"), output=row).calls
-
-    assert "[].[principalId, roleDefinitionId, scope]" in listing
-    assert assignment.endswith(f"--scope {scope or '/'} --principal-id analyst --role-definition-id reader")

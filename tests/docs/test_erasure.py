@@ -1,4 +1,4 @@
-"""Checks what docs/erasure.md says about the copies that an erasure leaves."""
+"""Checks what docs/recovery.md says about the copies that an erasure leaves."""
 
 from datetime import UTC, datetime, timedelta
 

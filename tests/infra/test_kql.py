@@ -2,13 +2,15 @@
 
 import pytest
 
+from tests.support.restore_script import keys_query
+
 from .kusto import analyze
 from .tree import ROOT
 
 FILES = {
     str(path.relative_to(ROOT)): path for top in ("infra", "shared") for path in sorted((ROOT / top).rglob("*.kql"))
 }
-GUIDE = "docs/recovery.md"
+GUIDE = "docs/examples/restore.sh"
 PARAMETERS = {
     "came-again": "let since = datetime(2026-01-01); let keys = dynamic(['a']); ",
     "message-ids": "let since = datetime(2026-01-01); let ids = dynamic(['a']); let prefix = ''; ",
@@ -24,12 +26,12 @@ MISTAKES = {
 
 
 @pytest.fixture(scope="module")
-def analyzed():
+def analyzed(tmp_path_factory):
     queries = {code: ("component", text) for code, text in MISTAKES.items()}
     for name, path in FILES.items():
         scope = "workspace" if path.parent.name == "workspace-alerts" else "component"
         queries[name] = scope, PARAMETERS.get(path.stem, "") + path.read_text()
-    queries[GUIDE] = "component", (ROOT / GUIDE).read_text().partition('"keys.kql"\n')[2].partition("```")[0]
+    queries[GUIDE] = "component", keys_query(tmp_path_factory.mktemp("shell"))
     return analyze(queries)
 
 

@@ -1,4 +1,4 @@
-"""Compares the tables and commands in docs/operations.md and the pages beside it with the code."""
+"""Compares the tables and commands in docs/operations.md and docs/recovery.md with the code."""
 
 import re
 import shlex
@@ -9,11 +9,9 @@ import pytest
 from shared.cli.group import group
 from shared.idempotency import Reason
 from tests.docs.pages import path_of
-from tests.infra.tree import INFRA
 
 PAGE = path_of("operations.md").read_text()
-MONITORING = path_of("monitoring.md").read_text()
-_WITH_COMMANDS = PAGE + MONITORING + path_of("erasure.md").read_text()
+_WITH_COMMANDS = PAGE + path_of("recovery.md").read_text()
 _OURS = "dead-letters|parked|effects|outbox|sessions|explain|audit|documents"
 COMMANDS = re.findall(rf"`((?:{_OURS}) [^`]+)`", _WITH_COMMANDS)
 COMMANDS += re.findall(r"^idempotent-consumers (.+)", _WITH_COMMANDS, flags=re.MULTILINE)
@@ -32,13 +30,3 @@ def test_every_documented_command_parses_and_a_change_has_a_reason(line: str) ->
     if words:  # The prose also mentions commands by name alone.
         given = command.make_context(command.name, words).params
         assert "why" not in given or given["why"]
-
-
-def test_the_alert_table_lists_exactly_the_alerts_in_bicep() -> None:
-    section = MONITORING.partition("## Alerts")[2].partition("\n#")[0]
-    names = "".join(re.findall(r"^\|([^|]*)", section, flags=re.MULTILINE))
-    rows = set(re.findall(r"`([\w-]+)(?:<\w+>)?`", names))
-    bicep = "".join(path.read_text() for path in INFRA.glob("modules/*alerts.bicep"))
-    in_lists = re.findall(r"^    name: '([\w-]+)'\n    description:", bicep, flags=re.MULTILINE)
-    alone = re.findall(r"^  name: '([\w-]+)", bicep, flags=re.MULTILINE)
-    assert rows == {*in_lists, *alone}

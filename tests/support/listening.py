@@ -95,7 +95,7 @@ class Listener:
         """Return the kind and unit of each metric, by metric name."""
         data = self._metrics.get_metrics_data()
         return {
-            metric.name: ("counter" if hasattr(metric.data, "is_monotonic") else "histogram", metric.unit)
+            metric.name: ("counter" if hasattr(metric.data, "is_monotonic") else "histogram", metric.unit or "")
             for resource in (data.resource_metrics if data else ())
             for scope in resource.scope_metrics
             for metric in scope.metrics

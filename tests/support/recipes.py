@@ -9,9 +9,9 @@ SHELLS = {
     # A terminal goes on after a syntax error. By default, zsh's also reads a comment as a command, which ends a chain.
     "terminal": ["bash", "--norc", "--noediting", "+O", "interactive_comments", "-i"],
 }
-_REAL = ["base64", "cut", "date", "sh", "tr", "xargs"]
+_REAL = ["base64", "cat", "cut", "date", "sh", "tr", "xargs"]
 _FAKED = ["az", "azd", "func", "gh", "git", "idempotent-consumers", "make", "pip", "pytest", "python", "rm"]
-_SCRIPTS = ["infra/hooks/package.sh", ".venv/bin/activate"]
+_SCRIPTS = ["infra/hooks/package.sh", "restore.sh", ".venv/bin/activate"]
 _FAKE = """#!/bin/sh
 read -r step < "$HOME/next-step"
 echo $((step + 1)) > "$HOME/next-step"

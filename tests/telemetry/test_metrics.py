@@ -7,8 +7,11 @@ import pytest
 
 from shared.idempotency import Busy, Doubtful, Duplicate, Outcome, Processed, Reason, Rejected, SendRefusal, Stale
 from tests.support import examples
+from tests.support.all_telemetry import emit_everything
 from tests.support.listening import (
+    KEY,
     NOON,
+    OUTBOX_ID,
     Listener,
     Point,
     claim_left,
@@ -176,3 +179,16 @@ def test_relay_retries_are_counted_by_cause(listener: Listener) -> None:
         {**there, "cause": "ProgrammingError"},
         {"container": "orders", "cause": "TransientFailure"},
     ]
+
+
+def test_no_attribute_identifies_a_message_or_a_partition() -> None:
+    """Each allowed attribute has few distinct values, so the number of time series stays small."""
+    listener, _ = emit_everything()
+    points = [point for series in listener.metrics().values() for point in series]
+
+    assert {name for point in points for name in point.attributes} == {
+        *("consumer", "outcome", "reason", "operation", "container", "status", "cause", "source", "settlement"),
+        *("fault", "destination", "refusal", "sentBy", "effect", "how", "waitsFor", "thoseBehind", "state"),
+    }
+    values = {str(value) for point in points for value in point.attributes.values()}
+    assert values.isdisjoint({"1001/placed", "1001", KEY, "c-9", OUTBOX_ID})
