@@ -53,8 +53,9 @@ def register_customer_body(customer_id: str = CUSTOMER_ID, **changes: Any) -> by
 
 def delivery(body: bytes | None = None, *, message_id: str | None = f"{ORDER_ID}/placed", **changes: Any) -> Delivery:
     """Return the first delivery of an order message from the queue `orders`."""
-    parts: dict[str, Any] = {"source": "orders", "message_id": message_id}
-    return Delivery(**parts | {"body": place_order_body() if body is None else body} | changes)
+    body = place_order_body() if body is None else body
+    parts: dict[str, Any] = {"source": "orders", "message_id": message_id, "body": body}
+    return Delivery(**parts | changes)
 
 
 def order_placed(order_id: str = ORDER_ID) -> Delivery:
