@@ -44,6 +44,7 @@ ORDERS = re.search(r'"orders.jsonl"\n(.*?)```', PAGE, re.DOTALL)[1]
 FIND_MARKERS = re.search(r"```sql\n(.*?)```", PAGE, re.DOTALL)[1]
 REPLAY = re.search(r"idempotent-consumers replay .* --journal .*", PAGE)[0]
 DOCTOR, STATUS = re.findall(r"`(idempotent-consumers \w+)`", PAGE.partition("## Restoring")[2].partition("###")[0])
+STATUS += " --without logs"  # The stand-ins include no Application Insights.
 RESTORED = "https://shop-restored.documents.azure.com:443/"
 ENDPOINT = "CosmosConnection__accountEndpoint"
 SECONDS = 120
@@ -439,7 +440,7 @@ async def test_the_apps_own_lost_messages_are_found_and_replayed(shop, tmp_path)
     await shop.until_counters("credits", completed=6)
     await eventually(lambda: is_outbox_empty(new), SECONDS)
     assert balances(new) == {"ann": -54321, "bob": 1, "fay": 50000}
-    assert "No problem was found" in shop.follow(STATUS)
+    assert "Nothing needs attention" in shop.follow(STATUS)
 
     restored = found_markers(new, restore_point)
     lost = [row for row in found_markers(old, restore_point) if row not in restored]
