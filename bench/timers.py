@@ -2,8 +2,9 @@
 
     python -m bench.timers [--members 5000 50000]
 
-Each member gets one external call and one invoice. The store is in memory, and each request takes 6 ms of virtual time,
-so only the CPU times depend on the machine.
+Each member gets one external call and one invoice. A failing member's step fails once, and succeeds when the timer
+retries it, so the work for a member does not depend on how long the run takes. The store is in memory, and each request
+takes 6 ms of virtual time, so only the CPU times depend on the machine.
 """
 
 import argparse
@@ -14,7 +15,7 @@ from collections import Counter
 from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass
-from datetime import UTC, datetime
+from datetime import UTC, datetime, timedelta
 from typing import Any, cast
 
 from azure.functions.timer import TimerRequest
@@ -31,6 +32,9 @@ from .measuring import MILLISECONDS
 TIMER = "billing"
 _DUE = datetime(2027, 2, 1, 2, tzinfo=UTC)
 _FAILING_PERCENTAGES = (0, 10)
+_OUTAGE = timedelta(minutes=1)
+"""How long a failing member's bank is down after the first call. This outlasts a try, but not the pause after it."""
+_RESUME_SECONDS = 300
 
 
 @dataclass(frozen=True, slots=True)
@@ -51,16 +55,18 @@ class MeasuredStore(MemoryStore):
         return await super().commit(partition, operations, *args, **kwargs)
 
 
-def billing_app(charges: Counter[str], failing: frozenset[str]) -> IdempotentApp:
+def billing_app(charges: Counter[str], failing: frozenset[str], clock: VirtualClock) -> IdempotentApp:
     app = IdempotentApp(database="gym")
     members = app.container("members", partition_key="/member")
+    outage_ends: dict[str, datetime] = {}
 
     @app.on_timer(
         "0 0 2 1 * *", name=TIMER, container=members, for_each={"id": "member"}, effects=[Effect(name="charge")]
     )
     async def bill(occurrence: Occurrence, work: UnitOfWork) -> None:
         async def charge(_key: str) -> None:
-            if occurrence.step in failing:
+            now = clock.now()
+            if occurrence.step in failing and now < outage_ends.setdefault(occurrence.step, now + _OUTAGE):
                 raise NotPerformed("The card's bank is down.")
             charges[occurrence.step] += 1
 
@@ -71,24 +77,30 @@ def billing_app(charges: Counter[str], failing: frozenset[str]) -> IdempotentApp
 
 
 async def _bill(loop: Loop, members: Sequence[str], failing: frozenset[str]) -> Cost:
-    """Run one month, until it has begun for every member."""
+    """Run one month, until every member is billed."""
     clock = VirtualClock(loop, _DUE)
     memory = MeasuredStore("member", clock)
     for member in members:
         await memory.commit(member, [Create("member", {})])
     store = DistantStore(memory)
     charges = Counter[str]()
-    runtime = Runtime(billing_app(charges, failing), {}, Adapters(store=lambda _: cast(Any, store), clock=clock))
+    app = billing_app(charges, failing, clock)
+    runtime = Runtime(app, {}, Adapters(store=lambda _: cast(Any, store), clock=clock))
 
     started = time.process_time()
     with suppress(NotPerformed):  # A firing raises its first failure, after the other steps have run.
         await runtime.run_timer(TIMER, TimerRequest(past_due=False, schedule_status={"Next": _DUE.isoformat()}))
-    while (progress := await Progress.read(runtime.consumers[TIMER].consumer)) and progress.begun < progress.total:
+    while (progress := await Progress.read(runtime.consumers[TIMER].consumer)) and _is_unfinished(progress):
+        await clock.sleep(_RESUME_SECONDS)
         await runtime.resume_timers()
     cpu_seconds = time.process_time() - started
 
-    assert charges == Counter(set(members) - failing), "A member was missed, or charged twice."
+    assert charges == Counter(members), "A member was missed, or charged twice."
     return Cost(store.requests, cpu_seconds, memory.largest_record)
+
+
+def _is_unfinished(progress: Progress) -> bool:
+    return progress.begun < progress.total or bool(progress.steps())
 
 
 def measure(count: int, failing_percentage: int) -> Cost:

@@ -6,9 +6,10 @@ import threading
 from collections import Counter
 from dataclasses import dataclass, field
 
-from shared.app import IdempotentApp
+from shared.app import IdempotentApp, Topology
 from shared.idempotency import NoStableKey, TransientFailure, UnitOfWork
 from tests.support.hotel import COMMON, Booking, book
+from tests.support.hotel_jobs import add_once_function, add_timer, crash_and_copy
 
 FAST, SLOW, DOWN = "fast", "slow", "down"
 
@@ -56,7 +57,7 @@ async def print_and_book(message: Booking, work: UnitOfWork) -> None:
     await book(message, work)
 
 
-app = IdempotentApp(database="hotel")
+app = IdempotentApp(database="hotel", topology=Topology.from_json({"queues": {"laundry": {}}}))
 app.queue("mail")
 OPTIONS = COMMON | {"container": app.container("rooms", partition_key="/room")}
 
@@ -64,3 +65,11 @@ app.on_queue("bookings", function_name="bookings", parse=decode, **OPTIONS)(prin
 app.on_queue("stays", function_name="stays", parse=decode, sessions=True, **OPTIONS)(book)
 app.on_queue("agency", function_name="agency", **OPTIONS | {"partition": room_of})(book)
 app.on_webhook("portal", function_name="portal", **OPTIONS | {"partition": room_of})(book)
+add_timer(app, OPTIONS["container"])
+wash = add_once_function(app, OPTIONS["container"])
+app.get_functions()
+
+
+async def crashed_key(hotel):
+    await crash_and_copy(hotel, app, wash)
+    return "sheets"

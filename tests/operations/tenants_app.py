@@ -3,6 +3,7 @@
 from shared.app import IdempotentApp
 from shared.idempotency import UnitOfWork
 from tests.support.hotel import COMMON, Booking, book
+from tests.support.hotel_jobs import add_timer
 
 app = IdempotentApp(database="hotel")
 app.queue("mail")
@@ -20,3 +21,4 @@ async def bill(message: Invoice, work: UnitOfWork) -> None:
 app.on_queue("bookings", function_name="bookings", **OPTIONS)(bill)
 app.on_queue("stays", function_name="stays", sessions=True, **OPTIONS)(bill)
 app.on_webhook("portal", function_name="portal", **OPTIONS)(bill)
+add_timer(app, OPTIONS["container"])

@@ -26,13 +26,14 @@ from shared.operations.environment.target import Target
 from shared.operations.failed_messages.dead_letters import DeadLetters
 from shared.operations.failed_messages.model import Selection
 from shared.operations.failed_messages.parked import ParkedEvents
-from shared.operations.stuck_work import outbox
+from shared.operations.stuck_work import outbox, timers
 from tests.console.test_console_sessions import page_with
 from tests.operations.environment.test_exported_connections import clean_shell, select_azd_environment  # noqa: F401
 from tests.operations.status.test_live import World
 from tests.support.console import console_for, value_of
 from tests.support.hotel import booking
 from tests.support.hotel_failures import reject
+from tests.support.hotel_jobs import DUE, TIMER, rejected_step
 from tests.support.hotel_sessions import settle_next, working
 from tests.support.hotel_states import REFUSAL
 from tests.support.terminal import WHY, choices, with_reason
@@ -169,6 +170,8 @@ ROWS = [
     Row(refused, "outbox give-up {} --why Test", "parked", takes_ids=False),
     Row(given_up, "outbox send {} --why Test", "queued", takes_ids=False),
     Row(given_up, "outbox discard {} --why Test", "discarded", takes_ids=False),
+    Row(rejected_step, f"timers skip {TIMER} --until {DUE} --partition {{}} --why Test", "given up", takes_ids=False),
+    Row(rejected_step, f"timers retry {TIMER} --partition {{}} --why Test", "queued to run", takes_ids=False),
     Row(discarded, "audit list {}", "Discarded"),
     Row(discarded, "audit show {}", "Discarded"),
     Row(stored, "documents list rooms {}", "total", takes_ids=False),
@@ -178,6 +181,7 @@ ROWS = [
     Row(dead_letter, "GET /dead-letters/one?name={}", "Refused"),
     Row(parked, "GET /parked?message_id={}", "Refused"),
     Row(parked, "GET /parked/one?name={}", "Refused"),
+    Row(rejected_step, "GET /timers?partition={}", "Refused: No.", takes_ids=False),
     Row(discarded, "GET /audit?id={}", "Discarded"),
     Row(stored, "GET /documents?container=rooms&partition={}", "total", takes_ids=False),
     Row(stored, "GET /documents/one?container=rooms&partition={}&id=total", "nights", takes_ids=False),
@@ -193,12 +197,16 @@ ROWS = [
     Row(refused, "POST /outbox/give-up", "1 parked", takes_ids=False),
     Row(given_up, "POST /outbox/send", "1 queued", takes_ids=False),
     Row(given_up, "POST /outbox/discard", "1 discarded", takes_ids=False),
+    Row(rejected_step, "POST /timers/skip", "1 given up", takes_ids=False),
+    Row(rejected_step, "POST /timers/retry", "1 queued to run", takes_ids=False),
 ]
 SELECT_NO_STORED_ITEM = {
     *("init", "dev", "send", "replay", "topology", "doctor", "completion", "console", "status", "documents put"),
-    *("effects list", "effects relist", "sessions list", "outbox list"),
+    *("effects list", "effects relist", "sessions list", "outbox list", "timers list"),
     *("GET /", "GET /queued", "GET /effects", "GET /sessions", "GET /outbox", "GET /style.css", "POST /documents"),
 }
+SELECT_BY_TIME = {"effects release"}
+"""This takes only a period, and frees keys of `once` functions, which belong to no tenant's partition."""
 CONTINUE_ANOTHER_PAGE = {"GET /do", "POST /do", "POST /dead-letters/one", "POST /parked/one", "GET /audit/original"}
 
 
@@ -224,7 +232,7 @@ def test_every_command_and_console_action_has_a_row():
         required |= {f"{name} {subcommand}" for subcommand in getattr(command, "commands", ())} or {name}
 
     covered = {" ".join(re.split("[ ?]", row.request)[:words]) for row in ROWS for words in (1, 2)}
-    assert required - covered == SELECT_NO_STORED_ITEM | CONTINUE_ANOTHER_PAGE
+    assert required - covered == SELECT_NO_STORED_ITEM | SELECT_BY_TIME | CONTINUE_ANOTHER_PAGE
 
 
 async def everything_of(hotel, tenant):
@@ -232,7 +240,8 @@ async def everything_of(hotel, tenant):
     failed = []
     for source in (DeadLetters(hotel.services), ParkedEvents(hotel.services)):
         failed += await source.find(Selection(message_id=MESSAGE_IDS[tenant], settled=True))
-    return documents, failed
+    progress = await timers.read(hotel.services, TIMER)
+    return documents, failed, progress.steps(tenant) if progress else []
 
 
 async def _all_documents(hotel):
@@ -248,6 +257,8 @@ async def request(hotel, console, row, name, *, previews=False):
     method, path = row.request.format(name).split()
     origin = {"Origin": str(console.client.make_url("/").origin())}
     form = {"token": console.auth.form_token, "name": name, "effect": "charge", "answer": "not-done"}
+    if path.startswith("/timers"):
+        form |= {"name": TIMER, "partition": name, "until": DUE}
     response = await console.client.request(
         method, console.auth.root + path, data=form if method == "POST" else None, headers=origin
     )

@@ -6,7 +6,7 @@ from enum import Enum
 
 from .operators import Step
 from .stage import MINUTE
-from .triggers import BAD, HEALTHY, LATER, NAME, Http, Once, TimerWithDue
+from .triggers import BAD, HEALTHY, LATER, NAME, Http, Once, Timer, TimerWithDue
 
 CAUSES = {
     "refused": r"account is closed|Refused",
@@ -98,7 +98,9 @@ class Incident:
         """Let the failure last for longer than any retry policy waits."""
         trigger = self._trigger
         await trigger.begin()
-        await trigger.go_on(3 * MINUTE)
+        # Until the invocation's timeout, a timer's crashed run cannot be told from a slow one.
+        awaits_timeout = trigger.ending == "crash" and type(trigger) in (Timer, TimerWithDue)
+        await trigger.go_on((33 if awaits_timeout else 3) * MINUTE)
         await self._check_report()
 
         await trigger.go_on((67 if trigger.has_client else 130) * MINUTE)

@@ -163,8 +163,9 @@ class InConsole:
         assert all(f'name="{name}"' in form for name in entered), form
 
         pressed = _attributes(re.search(button, form)[1])
-        controls = [*map(_attributes, re.findall(r'<input type="hidden"[^>]*>', form)), pressed]
-        fields = {control["name"]: control["value"] for control in controls if "name" in control}
+        inputs = map(_attributes, re.findall(r"<input [^>]*>", form))
+        controls = [*(field for field in inputs if field.get("type", "text") in ("hidden", "text")), pressed]
+        fields = {control["name"]: control["value"] for control in controls if {"name", "value"} <= control.keys()}
         path = pressed.get("formaction") or _attributes(form.partition(">")[0])["action"]
 
         next_page = await self._console.post(path, **fields | entered)

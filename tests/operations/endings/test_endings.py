@@ -26,8 +26,6 @@ def cells(triggers, endings="", variant=""):
 
 LIMITS = {
     Promise.LISTED: [
-        # Until the invocation's timeout, a crashed run cannot be told from a slow one.
-        *cells("timer due", "crash"),
         # The sender gets an error, and a record of each request would double its cost.
         *cells("http resource webhook batch", "crash"),
         *cells("once-http", "hang crash"),

@@ -28,10 +28,13 @@ from shared.operations.errors import InvalidRequest, ServiceUnavailable
 from shared.operations.stuck_work import outbox
 from shared.stores.cosmos_paging import READ_SECONDS
 from tests.console.test_console_sessions import page_with
+from tests.operations.conftest import hotel_for
+from tests.operations.registry_app import crashed_key
 from tests.operations.stuck_work.test_relist import CLAIMS
 from tests.support.clock import ManualClock
 from tests.support.console import console_for
 from tests.support.cosmos_proxy import cosmos_proxy
+from tests.support.hotel_jobs import ANY_TIME, DUE, TIMER, rejected_step
 from tests.support.hotel_states import (
     SESSION,
     blocked,
@@ -46,6 +49,9 @@ from tests.support.hotel_states import (
 )
 from tests.support.replay_entries import dated
 from tests.support.terminal import Terminal
+
+APP = "tests.support.hotel:app"
+JOBS_APP = "tests.operations.registry_app:app"
 
 
 class FirstTries:
@@ -124,6 +130,16 @@ CONSOLE_ROWS = [
     (given_up, "POST /outbox/discard", "1 discarded", 1, 0),
 ]
 ROWS = COMMAND_ROWS + CONSOLE_ROWS
+# These rows use `JOBS_APP`, which has a `once` function and a timer with `for_each=`.
+JOB_ROWS = [
+    (crashed_key, f"effects release {ANY_TIME} --accept-risk repeated-call --why Test", "resolved as not done", 1, 0),
+    (rejected_step, "timers list", "1 rejected", 0, 0),
+    (rejected_step, f"timers skip {TIMER} --until {DUE} --partition {{}} --why Test", "was given up", 1, 0),
+    (rejected_step, f"timers retry {TIMER} --why Test", "was queued to run", 1, 0),
+    (rejected_step, "GET /timers", "1 rejected", 0, 0),
+    (rejected_step, "POST /timers/skip", "1 given up", 1, 0),
+    (rejected_step, "POST /timers/retry", "1 queued to run", 1, 0),
+]
 WITHOUT_COSMOS = {"init", "dev", "send", "topology", "dead-letters list", "parked list", "completion"}
 DOCUMENT = json.dumps({"id": "price", "room": "1"})
 
@@ -137,8 +153,8 @@ def files(tmp_path, monkeypatch):
     )
 
 
-async def run_command(settings, line):
-    ran = await Terminal(Path.cwd(), settings)(*shlex.split(line))
+async def run_command(app, settings, line):
+    ran = await Terminal(Path.cwd(), settings, app)(*shlex.split(line))
     assert ran.code != ExitCode.UNAVAILABLE, ran
     if "--why" in line:
         assert ran.code == ExitCode.OK, ran
@@ -154,15 +170,28 @@ async def use_console(app, settings, line, name):
         if path.startswith("/documents"):
             return await console.post(path, documents=DOCUMENT)
 
-        preview = await console.post(path, name=name, effect="charge", answer="not-done")
+        if path.startswith("/timers"):
+            preview = await console.post(path, name=TIMER, partition=name, until=DUE)
+        else:
+            preview = await console.post(path, name=name, effect="charge", answer="not-done")
         await console.confirm(preview)
         return await page_with("Result:", console, preview)
 
 
 @pytest.mark.parametrize("row", ROWS, ids=[row[1] for row in ROWS])
 async def test_the_result_is_the_same_if_the_first_try_of_each_request_is_throttled(hotel, files, monkeypatch, row):
-    prepare, line, result, commits, sent = row
     monkeypatch.setattr(outbox, "_LATE_AFTER", timedelta(minutes=-1))
+    await check_throttled(hotel, APP, row)
+
+
+@pytest.mark.parametrize("row", JOB_ROWS, ids=[row[1] for row in JOB_ROWS])
+async def test_the_result_for_a_timer_or_once_function_is_the_same_too(azurite, tmp_path, files, row):
+    async with hotel_for(JOBS_APP, azurite, tmp_path) as hotel:
+        await check_throttled(hotel, JOBS_APP, row)
+
+
+async def check_throttled(hotel, app, row):
+    prepare, line, result, commits, sent = row
     name = await prepare(hotel)
     database = FirstTries()
 
@@ -170,10 +199,10 @@ async def test_the_result_is_the_same_if_the_first_try_of_each_request_is_thrott
         settings = hotel.cli.settings | {"CosmosConnection": connection}
         if "repair" in line:
             worker.create_task(work(hotel, 3))
-        if row in COMMAND_ROWS:
-            output = await run_command(settings, line.format(name))
-        else:
+        if line.startswith(("GET", "POST")):
             output = await use_console(hotel.services.app, settings, line.format(name), name)
+        else:
+            output = await run_command(app, settings, line.format(name))
 
     assert result.lower() in output.lower(), output
     assert not re.search("Cosmos DB (is|did)|status 429", output)
@@ -188,7 +217,7 @@ def test_every_command_and_console_action_has_a_row():
         command = import_module(f"shared.cli.{name.replace('-', '_')}").command
         required |= {f"{name} {subcommand}" for subcommand in getattr(command, "commands", ())} or {name}
 
-    covered = {" ".join(row[1].split()[:words]) for row in ROWS for words in (1, 2)}
+    covered = {" ".join(row[1].split()[:words]) for row in ROWS + JOB_ROWS for words in (1, 2)}
     assert required - covered == WITHOUT_COSMOS
 
 

@@ -368,6 +368,28 @@ async def test_an_old_preview_does_not_skip_a_later_failure(open_gym):
         assert await find_actions(gym.services) == []
 
 
+async def test_an_old_preview_does_not_skip_a_step_that_has_failed_in_another_way_since(open_gym):
+    async with open_gym(ann="bug") as gym, console_for(gym.services) as console:
+        until = timers.time_text(await gym.next_day())
+        preview = await console.post("/timers/skip", name="billing", until=until)
+        gym.faults["ann"] = "bug after the charge"
+        await gym.stage.wait(10 * MINUTE)
+
+        assert "has changed since" in await console.confirm(preview, 409)
+        assert (await gym.cli.json("timers", "list", code=1))["count"] == 1
+
+
+async def test_an_old_preview_does_not_skip_other_times_than_it_has_shown(open_gym):
+    async with open_gym() as gym, console_for(gym.services) as console:
+        until = timers.time_text(await gym.next_day() + timedelta(days=2))
+        preview = await console.post("/timers/skip", name="billing", until=until)
+        await gym.next_day()
+
+        assert "has changed since" in await console.confirm(preview, 409)
+        await gym.next_day()
+        assert gym.days_charged() == dict.fromkeys(MEMBERS, 3)
+
+
 async def test_a_late_answer_does_not_retry_a_later_failure(open_gym, tmp_path, monkeypatch):
     async with open_gym(ann="refused") as gym:
         await gym.next_day()
