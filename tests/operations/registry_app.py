@@ -6,7 +6,7 @@ import threading
 from collections import Counter
 from dataclasses import dataclass, field
 
-from shared.app import IdempotentApp, Topology
+from shared.app import IdempotentApp
 from shared.idempotency import NoStableKey, TransientFailure, UnitOfWork
 from tests.support.hotel import COMMON, Booking, book
 from tests.support.hotel_jobs import add_once_function, add_timer, crash_and_copy
@@ -57,7 +57,7 @@ async def print_and_book(message: Booking, work: UnitOfWork) -> None:
     await book(message, work)
 
 
-app = IdempotentApp(database="hotel", topology=Topology.from_json({"queues": {"laundry": {}}}))
+app = IdempotentApp(database="hotel")
 app.queue("mail")
 OPTIONS = COMMON | {"container": app.container("rooms", partition_key="/room")}
 
