@@ -394,7 +394,8 @@ async def test_the_id_of_a_discarded_message_selects_only_its_own_call(hotel, au
     await unaccounted(hotel, "acme")
     await hotel.cli.json("dead-letters", "discard", "first", *WHY)
     await unaccounted(hotel, "birch")
-    assert (await hotel.cli.json("effects", "lift", "first", *WHY))["partition"] == "acme"
+    accepted = () if audit_rows == "current" else ("--accept-risk", "wrong-item")
+    assert (await hotel.cli.json("effects", "lift", "first", *accepted, *WHY))["partition"] == "acme"
     await fix(hotel, "acme")
     await deliver(hotel, "acme", fault="Unaccounted")
 

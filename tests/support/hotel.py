@@ -63,7 +63,7 @@ async def book(message: Booking, work: UnitOfWork) -> None:
 
     if message.fault in ("Uncertain", "Declined", "Unaccounted"):
         with suppress(TransientFailure):
-            total["charge"] = (await work.effect("charge", charge))["chargeId"]
+            total["charge"] = (await work.effect("charge", charge, request={}))["chargeId"]
     if fault in ("Refused", "Unaccounted") or total["nights"] < message.after:
         raise Refused("The room is not available.")
     if error := {"IdentityMismatch": IdentityMismatch, "AlreadyExists": AlreadyExists, "Failed": KeyError}.get(fault):
