@@ -31,7 +31,8 @@ from .desk import Desk
 
 _PROPERTIES = {"orders": "orderId", "customers": "customerId"}
 _DESTINATIONS = (
-    Destination(ORDER_EVENTS, DestinationKind.TOPIC),
+    # The namespace is in the Standard tier, so a large message passes `publish` and the broker refuses it.
+    Destination(ORDER_EVENTS, DestinationKind.TOPIC, tier="Premium"),
     Destination(CUSTOMER_EVENTS, DestinationKind.EVENT_HUB),
 )
 _DAY = RetentionWindow(86_400)

@@ -225,6 +225,7 @@ async def test_the_printed_steps_end_with_nothing_that_needs_attention(incident)
         await incident.rooms.commit(room_of(*case), [Create("fixed", {"id": "fixed"})])
     for _ in range(MAX_ROUNDS):
         await incident.follow(groups)
+        await incident.host.run("resume_timers")  # The host would do this within five minutes.
         if not (groups := await incident.status()):
             break
     assert groups == []

@@ -134,8 +134,8 @@ class Remembered(CompletedMarkers):
             self._told["cache: recalled" if found else "cache: evicted"] += 1
         return found
 
-    def remember(self, partition: str, marker: Marker) -> None:
-        super().remember(partition, marker)
+    def remember(self, partition: str, marker: Marker, written_at: datetime | None = None) -> None:
+        super().remember(partition, marker, written_at)
         self._once.add((partition, marker.key))
 
 

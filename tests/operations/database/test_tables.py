@@ -84,7 +84,11 @@ async def test_the_timer_purges_markers_after_their_retention(hotel):
     ) as later:
         functions = [each.build() for each in functions_for(later)]
         [timer] = [each.get_user_function() for each in functions if each.get_function_name() == "purge_tables"]
-        for days, rows in ((1, 2), (3, 1)):
+
+        async def rows_after(days):
             clock.ahead = days * 86_400
             await timer(None)
-            assert len([row async for row in later.table("rooms").table.list_entities()]) == rows
+            return {row["RowKey"] async for row in later.table("rooms").table.list_entities()}
+
+        assert len(await rows_after(1) - {"marker-fence"}) == 2
+        assert await rows_after(3) == {"total"}

@@ -14,7 +14,7 @@ CAUSES = {
     "transient": r"price list is down|TransientFailure",
     "hang": r"never_answer",
     "crash": r"(?i:worker)",
-    "too-large": r"operations; the limit",
+    "too-large": r"operations; the limit|writes, but room for only",
     "unstorable": r"cannot be stored|(?i:document id|invalid)",
     "mismatch": r"other content|FingerprintMismatch",
     "declined": r"declined",

@@ -205,7 +205,7 @@ async def test_the_printed_command_lets_a_timer_continue_after_a_declined_card(h
     causes.clear()
     [group] = (await hotel.cli.json("status", code=1))["groups"]
     step = group["next_step"]
-    assert "Later occurrences wait" in step["advice"]
+    assert "later occurrences wait" in step["advice"]
     assert step in (await hotel.cli.json("explain", group["message_id"]))["next_steps"]
 
     assert (await hotel.cli(*with_reason(step["arguments"]))).code == 0
