@@ -59,8 +59,6 @@ class Gaps:
         """Reasons other than errors: a search limit was reached, or an optional data source was not read."""
         self.warnings: list[str] = []
         """What the operator must not overlook, such as a remark on results that are too many to show."""
-        self.notes_on_sign_in: set[str] = set()
-        """The notes whose cause is that the operator is not signed in."""
         self.is_search_partial = False
         """Whether a search of failed messages stopped at its limit, so that it cannot rule one out."""
 
@@ -87,10 +85,7 @@ class Gaps:
 
     def note_failure(self, consequence: str, error: InvalidRequest | ServiceUnavailable) -> None:
         """Note that something optional could not be read."""
-        text = f"{consequence} {error}"
-        self.note(text)
-        if isinstance(error, NotSignedIn):
-            self.notes_on_sign_in.add(text)
+        self.note(f"{consequence} {error}")
 
     def warn(self, text: str) -> None:
         if text not in self.warnings:
