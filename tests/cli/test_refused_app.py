@@ -81,6 +81,16 @@ def test_topology_lists_every_mistake_and_writes_nothing(cli, source, options):
     assert not Path("topology.json").exists()
 
 
+def test_topology_prints_each_choice_of_a_mistake_on_its_own_line(tmp_path):
+    (tmp_path / "function_app.py").write_text(APP)
+    environment = os.environ | {"PYTHONPATH": str(Path(__file__).parents[2])}
+
+    command = [sys.executable, "-m", "shared.cli", "topology"]
+    done = subprocess.run(command, cwd=tmp_path, env=environment, capture_output=True, text=True)  # noqa: S603
+
+    assert '\n  in_doubt="repeat"' in done.stdout
+
+
 @pytest.mark.parametrize("source", [APP, ON_PLAIN_APP], ids=["app", "blueprint"])
 async def test_an_operator_gets_the_consumers_and_doctor_fails(tmp_path, source, caplog):
     services = services_for(tmp_path, source, {})
