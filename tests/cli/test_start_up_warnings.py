@@ -30,13 +30,13 @@ def test_topology_shows_each_warning_once(folder, options):
 def test_topology_shows_them_for_an_app_that_it_does_not_index(folder):
     """A plain `FunctionApp` generates a blueprint's functions at once, but an `IdempotentApp` waits for the worker."""
     source = APP.replace("func.FunctionApp()", "IdempotentApp()").replace(
-        "import Every,", "import Every, IdempotentApp,"
+        "import IdempotentBlueprint", "import IdempotentApp, IdempotentBlueprint"
     )
     (folder / "function_app.py").write_text(source)
 
     with start(folder, "topology", stdout=subprocess.PIPE, stderr=subprocess.STDOUT) as process:
         output, _ = process.communicate(timeout=TIMEOUT_SECONDS)
-    assert (output.count("A decorator above"), output.count("every= does not describe")) == (1, 1)
+    assert (output.count("A decorator above"), output.count("for_each= selects")) == (1, 1)
 
 
 @pytest.mark.parametrize("project", ["the sample", "the starter"])

@@ -20,6 +20,7 @@ APP = f"{__name__}:current_app"
 BODY = b'{"tenant": "acme"}'
 ZERO = timedelta()
 TICK = timedelta.resolution
+DECADE = timedelta(days=3_660)
 MILLENNIUM = timedelta(days=365_000)
 DURATIONS = {
     "longest": (TICK, timedelta.max),
@@ -32,8 +33,8 @@ DURATIONS = {
     "skew": (ZERO, timedelta.max),
     "delay": (timedelta.min, 7 * MILLENNIUM),
     "time_to_live": (timedelta(seconds=1), timedelta(days=49)),
-    "period": (TICK, timedelta.max),
-    "offset": (-7 * MILLENNIUM, timedelta.max),
+    "period": (timedelta(seconds=1), DECADE),
+    "offset": (-DECADE, DECADE),
     "once_retention": (TICK, timedelta(days=24_855)),
     "once_wait": (ZERO, timedelta.max),
 }

@@ -2,12 +2,11 @@
 
 APP = """
 import functools
-from datetime import timedelta
 from typing import List
 
 import azure.functions as func
 from shared import Occurrence
-from shared.app import Every, IdempotentBlueprint
+from shared.app import IdempotentBlueprint
 
 app, blueprint = func.FunctionApp(), IdempotentBlueprint(database="bank", strict=False)
 accounts = blueprint.container("accounts", partition_key="/account")
@@ -38,7 +37,7 @@ def admins_only(handler):
 @blueprint.on_http("accounts/{account}/refunds", container=accounts, partition="account")
 async def refund(body: dict, work): ...
 
-@blueprint.on_timer("0 0 6 * * *", name="interest", container=accounts, every=Every(timedelta(days=1)))
+@blueprint.on_timer("0 0 6 * * *", name="interest", container=accounts, for_each={"open": True})
 async def interest(occurrence: Occurrence, work): ...
 
 app.register_functions(blueprint)
@@ -49,7 +48,7 @@ WARNINGS = [
     "save: The trigger of outside is not on the same blueprint",
     "copy: identity= reads message.id",
     "refund: A decorator above @app.on_http never runs",
-    "interest: every= does not describe the times of the schedule",
+    "for_each= selects by open",
 ]
 
 

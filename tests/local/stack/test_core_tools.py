@@ -246,5 +246,5 @@ def test_a_settings_file_needs_no_values(app):
 
 def test_a_syntax_error_in_the_settings_names_its_line(app):
     (app / "local.settings.json").write_text('{\n"Values" {}}')
-    with pytest.raises(SettingsFileError, match=r"line 2 .* column 10"):
+    with pytest.raises(SettingsFileError, match=r"line 2 column 10"):
         read_values(app / "local.settings.json")
