@@ -136,7 +136,8 @@ def follow_the_tutorial():
     with dev() as running:
         link = running.until(r"Console +(\S+)\nReady")[1]
         browser = urllib.request.build_opener(urllib.request.ProxyHandler({}), urllib.request.HTTPCookieProcessor())
-        browser.open(link, timeout=SECONDS).close()
+        with browser.open(link, timeout=SECONDS) as signed_in:
+            console = signed_in.url
         run("dev", exit_code=1)
 
         sent = run("send", "orders", "order.json", "--id", "1", "--times", "2", "--wait", "120")
@@ -155,7 +156,7 @@ def follow_the_tutorial():
         running.until("shop-events/statistics: processed")
         assert "Malformed" in run("send", "refunds", "--id", "3", body={"customer_id": "c1"}, exit_code=1)
         assert "dead-letters resubmit refunds:2" in run("status", exit_code=1)
-        with browser.open(link.partition("?")[0], timeout=SECONDS) as overview:
+        with browser.open(console, timeout=SECONDS) as overview:
             assert b"Malformed" in overview.read()
 
         Path("refund.json").write_text('{"customer_id": "c1", "cents": 50}', encoding="utf-8")
