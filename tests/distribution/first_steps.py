@@ -12,6 +12,7 @@ import signal
 import subprocess
 import sys
 import time
+import urllib.parse
 import urllib.request
 from contextlib import chdir, contextmanager
 from pathlib import Path
@@ -137,7 +138,7 @@ def follow_the_tutorial():
         link = running.until(r"Console +(\S+)\nReady")[1]
         browser = urllib.request.build_opener(urllib.request.ProxyHandler({}), urllib.request.HTTPCookieProcessor())
         with browser.open(link, timeout=SECONDS) as signed_in:
-            console = signed_in.url
+            console = urllib.parse.urljoin(link, signed_in.headers["Refresh"].partition("url=")[2])
         run("dev", exit_code=1)
 
         sent = run("send", "orders", "order.json", "--id", "1", "--times", "2", "--wait", "120")
