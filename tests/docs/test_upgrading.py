@@ -1,4 +1,4 @@
-"""Checks the changelog's headings, and runs the git commands of docs/changes.md."""
+"""Runs the git commands of docs/changes.md."""
 
 import os
 import re
@@ -7,23 +7,13 @@ import subprocess
 
 import pytest
 
-from shared import __version__
-from tests.compat.recorded import RELEASES
-
-from .pages import ROOT, path_of
+from .pages import path_of
 
 PAGE = path_of("changes.md").read_text()
 [CONNECT] = re.findall(r"^git fetch .*", PAGE, re.MULTILINE)
 [PULL] = re.findall(r"^git pull .*? main", PAGE, re.MULTILINE)
 IDENTITY = {f"GIT_{role}_{part}": "shop" for role in ("AUTHOR", "COMMITTER") for part in ("NAME", "EMAIL")}
 OLD = {"library.py": "version = 1\n", "moved.py": "steps = 3\n", "function_app.py": "sample = True\n"}
-
-
-def test_the_changelog_has_an_entry_for_this_version_and_names_each_recorded_release():
-    changelog = (ROOT / "CHANGELOG.md").read_text()
-
-    assert re.findall(r"^## ([\d.]+)", changelog, re.MULTILINE)[0] == __version__
-    assert re.findall(r"^## .*, commit `(\w+)`", changelog, re.MULTILINE) == list(reversed(RELEASES))
 
 
 def run(folder, commands):

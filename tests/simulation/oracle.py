@@ -142,10 +142,10 @@ class Oracle:
     def _markers_stay(self, commit: Commit) -> None:
         """An entity's marker stays, even when a handler deletes the entity."""
         for id, kept in commit.before.items():
-            stored = kept.document.body.get(MARKER)
+            stored = marker_in(kept.document.body)
             if is_proof(stored) and (kept.expires is None or _TOMBSTONE in stored):
                 after = commit.after.get(id)
-                if after is None or not _is_same(after.document.body.get(MARKER), stored):
+                if after is None or not _is_same(marker_in(after.document.body), stored):
                     raise Violation(f"{id} has lost its marker")
 
     # After every call
@@ -288,7 +288,7 @@ class Oracle:
             return False
         partition, digest = self._identity(copy)
         documents = self._database.living(partition, call.refused_at[copy]).values()
-        markers = [document.body.get(MARKER) for document in documents]
+        markers = [marker_in(document.body) for document in documents]
         return any(is_proof(stored) and stored["key"] == digest for stored in markers)
 
     def _identity(self, copy: Copy) -> Identity:
@@ -338,6 +338,11 @@ def _waits_behind_another(call: Call, position: int) -> bool:
     return is_given_back and any(each.outcome == end.outcome and each.error is end.error for each in ahead)
 
 
+def marker_in(body: Any) -> Any:
+    """Return a document's marker. In a latest state, that field only describes the content of its version."""
+    return None if body.get("type") == "state" else body.get(MARKER)
+
+
 def _is_same(one: Any, other: Any) -> bool:
     """Whether two stored markers differ at most in that the entity of one is deleted."""
     return bool(one) and one | {_TOMBSTONE: None} == other | {_TOMBSTONE: None}
@@ -350,7 +355,7 @@ def is_proof(stored: Any) -> bool:
 
 def calls_in(operations: Sequence[Operation]) -> set[int]:
     """Return the numbers of the calls whose new markers are among the operations."""
-    markers = (each.body.get(MARKER) for each in operations if isinstance(each, Create))
+    markers = (marker_in(each.body) for each in operations if isinstance(each, Create))
     return {stored["result"]["call"] for stored in markers if is_proof(stored)}
 
 
@@ -361,11 +366,7 @@ def new_markers(commit: Commit) -> Iterator[Marker]:
 
 def _markers(commit: Commit) -> Iterator[Marker]:
     for operation in commit.operations:
-        if not isinstance(operation, Delete) and (stored := operation.body.get(MARKER)):
+        if not isinstance(operation, Delete) and (stored := marker_in(operation.body)):
             before = commit.before.get(operation.id)
-            if (
-                isinstance(operation, Create)
-                or before is None
-                or not _is_same(before.document.body.get(MARKER), stored)
-            ):
+            if isinstance(operation, Create) or before is None or not _is_same(marker_in(before.document.body), stored):
                 yield Marker.from_json(stored)

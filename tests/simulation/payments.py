@@ -7,8 +7,8 @@ from typing import Any
 from shared.idempotency import Done, Effect, Marker, Refused
 from shared.idempotency.effects.declaration import idempotency_key
 
-from .database import MARKER, Commit, Database
-from .oracle import Violation
+from .database import Commit, Database
+from .oracle import Violation, marker_in
 from .plan import Provider
 
 
@@ -51,8 +51,8 @@ class Payments:
     def committed(self, commit: Commit) -> None:
         """What is done is never undone, and what an effect has answered is never forgotten."""
         for id, kept in commit.after.items():
-            stored, earlier = kept.document.body.get(MARKER), commit.before.get(id)
-            before = earlier.document.body.get(MARKER) if earlier else None
+            stored, earlier = marker_in(kept.document.body), commit.before.get(id)
+            before = marker_in(earlier.document.body) if earlier else None
             if stored == before or stored is None:
                 continue
             if before and "claim" in stored and "claim" not in before:
@@ -73,8 +73,8 @@ class Payments:
         known: set[str] = set()
         for partition in self._database.past:
             for document in self._database.living(partition, self._database.latest(partition)).values():
-                if MARKER in document.body:
-                    marker = Marker.from_json(document.body[MARKER])
+                if stored := marker_in(document.body):
+                    marker = Marker.from_json(stored)
                     known |= {idempotency_key(partition, marker.key, name) for name in marker.effects}
         if forgotten := self._receipts.keys() - known:
             raise Violation(f"{[self._receipts[key] for key in forgotten]}: nobody knows of it")

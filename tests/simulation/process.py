@@ -139,6 +139,10 @@ class Remembered(CompletedMarkers):
         self._once.add((partition, marker.key))
 
 
+async def _always_current(_partition: str) -> None:
+    """Return no bookmark, as a store does whose reads are never stale."""
+
+
 class Process:
     """The store, the clock and the hook of its consumers. A crash leaves nothing of it."""
 
@@ -164,7 +168,7 @@ class Process:
         self.dead = False
         self.on_run: Callable[[Call, Copy], None] = lambda call, copy: None
         """Is called before each run of a handler."""
-        self.latest_bookmark: Callable[[str], Awaitable[str]] | None = None
+        self.latest_bookmark: Callable[[str], Awaitable[str | None]] = _always_current
         self.dispatch: Callable[[Sequence[Unsent]], None] | None = None
 
     def die(self) -> None:

@@ -22,6 +22,7 @@ from shared.idempotency import (
     TransientFailure,
     reconcile,
 )
+from shared.idempotency.documents.fence import FENCE
 from shared.idempotency.documents.merging import UNCOMMITTED
 from shared.idempotency.errors import Released
 from shared.testing.verifier.choices import Choices
@@ -159,7 +160,7 @@ class World:
         """A call may wait for a commit or a timer, but never without a limit for another call's handler."""
         if self._loop.next_timer() is None:
             waiting = {point.call for point in self._points}
-            committing = {point.call.process for point in self._points if point.kind == "commit"}
+            committing = {point.call.process for point in self._points if _is_part_of_commit(point)}
             for process in self.processes:
                 if process not in committing and (held := [call for call in process.calls if call not in waiting]):
                     raise Violation(f"{held[0]} waits for another call without a time limit")
@@ -436,3 +437,8 @@ class World:
         self.oracle.window_closed()
         self.told["window: closed"] += 1
         self._send_all()
+
+
+def _is_part_of_commit(point: Point) -> bool:
+    """A fenced commit begins, after its handlers have ended, by asking for a bookmark and reading the fence."""
+    return point.kind in ("commit", "bookmark") or (point.kind == "read" and FENCE in point.ids)

@@ -90,5 +90,5 @@ async def test_the_timer_purges_markers_after_their_retention(hotel):
             await timer(None)
             return {row["RowKey"] async for row in later.table("rooms").table.list_entities()}
 
-        assert len(await rows_after(1) - {"marker-fence"}) == 2
+        assert len(await rows_after(1) - {"~marker-fence"}) == 2
         assert await rows_after(3) == {"total"}
