@@ -43,7 +43,7 @@ async def test_message_that_triggers_a_bug_is_dead_lettered_after_three_deliveri
     await desk.until_empty()
     (letter,) = await desk.dead_letters("orders", "F2/placed")
     assert letter.dead_letter_reason == "Failed"
-    assert letter.dead_letter_error_description.startswith("KeyError in function_app.stumbling.<locals>.handler, line")
+    assert letter.dead_letter_error_description.startswith("KeyError in function_app.stumbling.<locals>.function, line")
     assert "secret" not in letter.dead_letter_error_description
     assert letter.delivery_count == 2  # the first two deliveries were abandoned
     assert [len((await desk.documents("orders", id)).get("order", [])) for id in ("F1", "F2", "F3")] == [1, 0, 1]
