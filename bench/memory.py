@@ -74,7 +74,7 @@ class NullStore:
     async def find(
         self,
         partition: str,  # noqa: ARG002
-        where: Mapping[str, object],  # noqa: ARG002
+        where: object,  # noqa: ARG002
         *,
         limit: int,  # noqa: ARG002
         bookmark: str | None = None,  # noqa: ARG002

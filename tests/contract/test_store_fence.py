@@ -5,19 +5,23 @@ import asyncio
 import pytest
 
 from shared.idempotency import Create, Processed, Unsent
-from shared.idempotency.documents.fence import FENCE
-from shared.idempotency.storage.store import SeparateReads
+from shared.idempotency.documents.fence_document import FENCE
+from shared.idempotency.markers.placement import EntityAsMarker
+from shared.idempotency.storage.store import AnyOf, SeparateReads
+from shared.stores.cosmos_account import check_contents
 from shared.stores.cosmos_paging import Query
 from tests.support.counter import Bench, delivery, kinds
 
+from . import assumes
 from .test_store_partition_keys import KEYS, container_with, store_with
 
 pytestmark = pytest.mark.asyncio(loop_scope="package")
 
 HIERARCHICAL = "/tenant,/user/id:number"
+IN_ENTITY = EntityAsMarker(lambda delivery: delivery.message_id)
 
 
-async def holders_after_a_race(store, partition):
+async def holders_after_a_race(store, partition, *, has_entity_id=False):
     """Three workers all find a seat free before any of them commits. Return how many have then booked it."""
     looked = []
     all_have_looked = asyncio.Event()
@@ -29,12 +33,13 @@ async def holders_after_a_race(store, partition):
             all_have_looked.set()
         await all_have_looked.wait()
 
-        if not is_taken:
-            guest = work.delivery.message_id
-            work.create({"id": guest, "seat": "A1", "email": f"{guest}@example.com"})
+        guest = work.delivery.message_id
+        if not is_taken or has_entity_id:
+            work.create({"id": guest, "seat": None if is_taken else "A1", "contact": {"e mail": guest}})
         return not is_taken
 
-    workers = [Bench().consumer(store=store, partition=lambda _: partition, handler=book) for _ in range(3)]
+    options = {"placement": IN_ENTITY} if has_entity_id else {}
+    workers = [Bench().consumer(store=store, partition=lambda _: partition, handler=book, **options) for _ in range(3)]
     bookings = (worker.consume(delivery(message_id=f"g{n}"), patience=60) for n, worker in enumerate(workers))
     outcomes = await asyncio.gather(*bookings)
     assert kinds(outcomes) == [Processed] * 3
@@ -44,6 +49,57 @@ async def holders_after_a_race(store, partition):
 async def test_one_of_three_concurrent_bookings_gets_the_seat(subject):
     assert await holders_after_a_race(subject.store, subject.partition) == 1
     assert len(await subject.store.find(subject.partition, {}, limit=9)) == 1
+
+
+async def test_one_of_three_concurrent_bookings_with_entity_id_gets_the_seat(subject):
+    assert await holders_after_a_race(subject.store, subject.partition, has_entity_id=True) == 1
+
+
+LIBRARY_DOCUMENTS = [
+    Create(FENCE, {}),
+    Create("outbox-" + "0" * 40, {}),
+    Create("outbox-waits-" + "0" * 40, {}),
+    Create("version-1", {"type": "version", "consumer": "c"}),
+    Create("line-1", {"type": "line", "consumer": "c"}),
+    Create("gone", {"marker": {"attemptId": "a", "tombstone": 1}}),
+]
+
+
+@assumes.queries
+@pytest.mark.parametrize(
+    ("filters", "ids"),
+    [
+        ([{}], {"a", "b", "version-2"}),
+        ([{"seat": "A1"}, {"seat": None, "row.number": 2}], {"a", "b"}),
+        ([{"seat": "A1", "row.number": 2}, {"type": "version"}], {"version-2"}),
+        ([{"ttl": 60}], {"a"}),
+        ([{"seat": f"B{number}"} for number in range(500)] + [{"seat": "A1"}], {"a"}),
+    ],
+    ids=["everything", "either", "the library's type", "ttl", "many filters"],
+)
+async def test_the_check_of_queries_returns_the_versions_that_the_queries_find(subject, filters, ids):
+    own = [
+        Create("a", {"seat": "A1", "ttl": 60}),
+        Create("b", {"seat": None, "row": {"number": 2}}),
+        Create("version-2", {"type": "version"}),
+    ]
+    etags = await subject.store.commit(subject.partition, [*own, *LIBRARY_DOCUMENTS])
+
+    found = await subject.store.find(subject.partition, AnyOf(filters), limit=9)
+    expected = {write.id: etag for write, etag in zip(own, etags, strict=False) if write.id in ids}
+    assert {document.id: document.etag for document in found} == expected
+
+
+async def test_the_check_of_queries_transfers_no_fields(cosmos):
+    await cosmos.store.commit(cosmos.partition, [Create("a", {"seat": "A1"})])
+    [found] = await cosmos.store.find(cosmos.partition, AnyOf([{"seat": "A1"}]), limit=9)
+    assert found.body == {"id": "a"}
+
+
+async def test_a_system_field_matches_neither_in_a_query_nor_in_its_check(cosmos):
+    [etag] = await cosmos.store.commit(cosmos.partition, [Create("a", {})])
+    for where in ({"_etag": etag}, AnyOf([{"_etag": etag}])):
+        assert await cosmos.store.find(cosmos.partition, where, limit=9) == []
 
 
 async def test_a_document_that_is_only_read_is_confirmed(subject):
@@ -69,6 +125,29 @@ async def test_the_fence_works_with_a_unique_key_that_allows_markers(database):
         database, "/show", unique_key_policy={"uniqueKeys": [{"paths": ["/id", "/email"]}]}
     )
     assert await holders_after_a_race(database.store(container=container, partition_property="show"), "s1") == 1
+
+
+async def store_with_unique_key(database, paths):
+    container = await container_with(database, "/show", unique_key_policy={"uniqueKeys": [{"paths": paths}]})
+    unique_keys = await check_contents(container, "/show", library_documents=False)
+    return database.store(container=container, partition_property="show", unique_keys=unique_keys)
+
+
+@pytest.mark.parametrize("paths", [['/contact/"e mail"'], ["/show", '/contact/"e mail"']])
+async def test_the_fence_does_not_collide_with_a_document_that_lacks_a_unique_key(database, paths):
+    store = await store_with_unique_key(database, paths)
+    await store.commit("s1", [Create("settings", {})])
+    assert await holders_after_a_race(store, "s1", has_entity_id=True) == 1
+
+
+async def test_a_unique_partition_key_leaves_no_room_for_the_fence_and_needs_none(database):
+    async def register(message, work):
+        if not await work.find():
+            work.create({"id": work.delivery.message_id})
+
+    store = await store_with_unique_key(database, ["/show"])
+    consumer = Bench().consumer(store=store, partition=lambda _: "s1", handler=register, placement=IN_ENTITY)
+    assert await consumer.consume(delivery()) == Processed(None)
 
 
 async def test_the_fence_keeps_its_own_ttl_and_is_no_message_for_the_relay(database):

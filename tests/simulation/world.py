@@ -22,7 +22,7 @@ from shared.idempotency import (
     TransientFailure,
     reconcile,
 )
-from shared.idempotency.documents.fence import FENCE
+from shared.idempotency.documents.fence_document import FENCE
 from shared.idempotency.documents.merging import UNCOMMITTED
 from shared.idempotency.errors import Released
 from shared.testing.verifier.choices import Choices

@@ -7,6 +7,7 @@ from ..markers.duplicate_rate import DuplicateRate
 from ..supervision.crashes import Crashes
 from ..threads.handler_threads import HandlerThreads
 from .group_sizes import GroupSizes
+from .removals import Removals
 from .turns import Turns
 
 
@@ -20,3 +21,4 @@ class ProcessState:
     threads: HandlerThreads | None
     turns: Turns = field(default_factory=Turns)
     group_sizes: GroupSizes = field(default_factory=GroupSizes)
+    removals: Removals = field(default_factory=Removals)

@@ -38,6 +38,8 @@ class PendingMessage:
     tombstones: dict[str, Document] = field(default_factory=dict)
     """The tombstones of deleted entities whose ids the next run may reuse."""
     conflicts: list[DocumentConflict] = field(default_factory=list)
+    lost_fences: int = 0
+    """How often this message's commit has lost the fence to another one. `FencedCommit` says what counts."""
     marker_was_absent: bool = False
     """Whether a commit has conflicted on the message's marker, although no document with that id exists."""
     has_lost_thread: bool = False

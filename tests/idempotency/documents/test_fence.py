@@ -6,15 +6,15 @@ from datetime import timedelta
 import pytest
 
 from shared.app import IdempotentApp
-from shared.idempotency import Create, Effect, Processed, Reason, TransientFailure, Upsert
-from shared.idempotency.documents.fence import CALL_FENCE, FENCE
+from shared.idempotency import Create, Effect, Processed, Reason, Refused, TransientFailure, Upsert
+from shared.idempotency.documents.fence_document import FENCE
 from shared.idempotency.storage.store import SeparateReads
 from shared.testing import Harness, verify
 from tests.idempotency.slow_store import in_slots, slow_bench
 from tests.support.counter import delivery, kinds, many
 from tests.support.effect_bench import virtual_time
 
-from .handlers import harness_for, send, stored
+from .handlers import harness_for, send
 from .test_isolation import Race, pot
 
 
@@ -184,7 +184,7 @@ async def test_a_document_that_changes_during_every_run_is_named_with_the_remedy
 @virtual_time
 async def test_a_fence_that_always_conflicts_is_explained_by_the_read():
     race = Race("", odometer=pot(1))
-    race.bench.faults.on_commit = [lambda: race.bench.memory.commit("1", [Upsert(FENCE, {})])] * 6
+    race.bench.faults.on_commit = [lambda: race.bench.memory.commit("1", [Upsert(FENCE, {})])] * 1000
     with pytest.raises(TransientFailure, match=r"odometer.*store\.read"):
         await race.consumer.consume(delivery({"steps": "add odometer, create report"}), patience=0)
 
@@ -225,40 +225,47 @@ async def test_runs_with_a_call_keep_a_limit_among_themselves():
     assert len(harness.calls("charge")) == sold + len(harness.rejected())
 
 
-async def test_the_library_hides_the_fences_and_they_expire():
+async def test_the_library_hides_the_fence_and_it_expires():
     app, seats = cinema(effects=[Effect(name="charge")])
     harness = Harness(app)
     for guest in "abc":
         await book_at_once(harness, guest)
     memory = harness._sandbox.stores["seats"].memory
 
-    assert len(await memory.read_many("s", [FENCE, CALL_FENCE])) == 2
+    assert await memory.read("s", FENCE)
     assert await harness.call(lambda: seats.store.read("s", FENCE)) is None
     assert sorted(each.id for each in await harness.call(lambda: seats.store.find("s", {}))) == ["a", "b"]
     assert [each["id"] for each in await harness.documents("seats")] == ["a", "b"]
 
     await harness.advance(timedelta(days=1, seconds=1))
-    assert await memory.read_many("s", [FENCE, CALL_FENCE]) == {}
+    assert await memory.read("s", FENCE) is None
     assert await book_at_once(harness, "d") == [Processed(None)]
 
 
-async def test_a_run_that_has_made_a_call_is_not_failed_by_a_later_change():
-    async def steps(work):
-        notes = [note["id"] for note in await work.find()]
-        await work.effect("mail", asyncio.sleep, request=notes)
-        await harness.seed("accounts", "a", {"id": "later"})
-        work.create({"id": "digest", "notes": notes})
-
-    harness = harness_for(steps, effects=[Effect(name="mail")])
-    assert await send(harness) == Processed(None)
-    assert (await stored(harness))["digest"]["notes"] == []
+async def test_a_consumer_with_entity_id_keeps_a_limit():
+    app, _ = cinema(entity_id="guest")
+    harness = Harness(app)
+    bookings = (harness.send("bookings", {"show": "s", "guest": guest}) for guest in "abcde")
+    await asyncio.gather(*bookings, return_exceptions=True)
+    assert len(await harness.documents("seats")) == 2
 
 
-async def test_a_consumer_with_entity_id_stores_no_fence():
-    async def steps(work):
-        await work.get("settings")
-        work.create({"id": "a"})
-
-    harness = harness_for(steps, entity_id="account")
+async def test_a_consumer_with_entity_id_that_reads_nothing_stores_no_fence():
+    harness = harness_for(lambda work: work.create({"id": "a"}), entity_id="account")
     assert await send(harness) == Processed(None)
     assert await harness._sandbox.stores["accounts"].memory.read("a", FENCE) is None
+
+
+async def test_a_partition_that_holds_one_document_needs_no_fence():
+    app = IdempotentApp(database="crm")
+    users = app.container("users", partition_key="/id")
+
+    @app.on_queue("sign-ups", container=users, partition="user", entity_id="user")
+    async def sign_up(message: dict, work):
+        if await work.find({"role": "owner"}) or message["is_refused"]:
+            raise Refused("No.")
+        work.create({"id": message["user"]})
+
+    harness = Harness(app)
+    assert await harness.send("sign-ups", {"user": "ann", "is_refused": False}) == Processed(None)
+    assert (await harness.send("sign-ups", {"user": "bob", "is_refused": True})).reason is Reason.REFUSED
