@@ -1,9 +1,10 @@
 """One partition with all its past versions, and an instance's unreliable connection to it."""
 
 import asyncio
+from dataclasses import replace
 
 from shared.idempotency import CommitConflict, Create, Doubtful, TransientFailure, Upsert
-from shared.idempotency.storage.store import SeparateReads
+from shared.idempotency.storage.store import AnyOf, SeparateReads
 from shared.stores.memory import MemoryStore
 from tests.support.effect_bench import LoopClock
 
@@ -38,14 +39,14 @@ class Database:
         documents = {id: document for id, document in self.versions[-1].items() if id not in written}
         documents |= await self._store.read_many(PARTITION, written)
         self.versions.append(documents)
-        if "marker-fence" in written and not isinstance(operations[-1], Upsert):
+
+        markers = (getattr(operation, "body", {}).get("marker") for operation in operations)
+        commits = [(marker["messageId"], marker["result"]) for marker in markers if marker and "claim" not in marker]
+        if commits and "marker-fence" in written and not isinstance(operations[-1], Upsert):
             self._history.checked.add(len(self._history.commits))
-        for operation in operations:
-            marker = getattr(operation, "body", {}).get("marker")
-            if marker:
-                self._history.commits.append((marker["messageId"], marker["result"]))
+        self._history.commits += commits
         self._history.documents[len(self._history.commits)] = {
-            id: {name: value for name, value in document.body.items() if name != "partition"}
+            id: {name: value for name, value in document.body.items() if name not in ("partition", "marker")}
             for id, document in documents.items()
             if not id.startswith("marker-")
         }
@@ -74,7 +75,9 @@ class Connection:
 
     async def find(self, partition, where, *, limit, bookmark=None):
         documents = await self._read("finds", where, bookmark)
-        return [document for document in documents.values() if where.items() <= document.body.items()][:limit]
+        filters = where.filters if isinstance(where, AnyOf) else [where]
+        found = [each for each in documents.values() if any(one.items() <= each.body.items() for one in filters)]
+        return [replace(document, body={}) for document in found[:limit]] if isinstance(where, AnyOf) else found[:limit]
 
     async def latest_bookmark(self, partition):
         if self._is_strong:

@@ -1,7 +1,8 @@
 """Judges a history by running its programs one at a time. Uses no code of the library.
 
 A commit can count as having happened before an earlier one, so the oracle searches for an order that gives every
-committed result and the final documents. State number n is the store's documents after the first n committed messages.
+committed result, every rejection and the final documents. State number n is the store's documents after the first n
+committed messages.
 """
 
 import json
@@ -12,6 +13,8 @@ from ..generated.oracle import Violation, require
 from .programs import INITIAL, Scenario, run
 
 _COMMITTED = ("Processed", "Duplicate")
+_LISTED = ("Unaccounted", "Uncertain")
+"""These endings write nothing, and leave a call for an operator. No serial order has to explain them."""
 
 
 @dataclass(frozen=True)
@@ -58,6 +61,9 @@ class Model:
     def delete(self, id):
         del self.documents[id]
 
+    async def effect(self, name, perform, *, key, request):
+        return await perform("key")
+
     async def process(self, message, program):
         with suppress(FileExistsError):
             return await run(message, program, self, pause=self._skip_pause)
@@ -73,8 +79,12 @@ async def check(scenario: Scenario, history: History) -> None:
     require(len(set(messages)) == len(messages), f"a message committed twice in {messages}")
 
     final = history.documents[len(messages)]
-    has_order = await _has_serial_order(scenario.programs, INITIAL, history.commits, final, tried=set())
-    require(has_order, f"no serial order of {history.commits} gives those results and leaves {final}")
+    commits = [(message, ("Processed", result)) for message, result in history.commits]
+    outcomes = (outcome for invocation in history.invocations for outcome in invocation.outcomes.items())
+    rejections = [(message, outcome) for message, outcome in outcomes if outcome[0] not in _COMMITTED + _LISTED]
+    for events in (commits, commits + rejections):
+        has_order = await _has_serial_order(scenario.programs, INITIAL, events, final, tried=set())
+        require(has_order, f"no serial order of {events} gives those results and leaves {final}")
 
     for invocation in history.invocations:
         await _check_outcomes(scenario.programs, history, invocation)
@@ -82,20 +92,22 @@ async def check(scenario: Scenario, history: History) -> None:
         _check_batch(list(batch.programs), history)
 
 
-async def _has_serial_order(programs, state, commits, final, tried):
-    if not commits:
+async def _has_serial_order(programs, state, events, final, tried):
+    """Each event is a message, with its ending and the values that it has seen."""
+    if not events:
         return state == final
 
-    attempt = json.dumps(state, sort_keys=True), tuple(message for message, _ in commits)
+    attempt = json.dumps([state, events], sort_keys=True)
     if attempt in tried:
         return False
     tried.add(attempt)
 
-    for position, commit in enumerate(commits):
-        after = await _replay(programs, state, [commit])
-        others = commits[:position] + commits[position + 1 :]
-        if after is not None and await _has_serial_order(programs, after, others, final, tried):
-            return True
+    for position, (message, outcome) in enumerate(events):
+        model = Model(state)
+        if await model.process(message, programs[message]) == outcome:
+            after = model.documents if outcome[0] == "Processed" else state
+            if await _has_serial_order(programs, after, events[:position] + events[position + 1 :], final, tried):
+                return True
     return False
 
 
@@ -129,6 +141,9 @@ async def _check_outcomes(programs, history, invocation):
     earliest = invocation.first_state
     for message, outcome in invocation.outcomes.items():
         ending, seen = outcome
+        if ending in _LISTED:
+            require(any(verb == "call" for verb, _ in programs[message]), f"{message} ended as {ending} without a call")
+            continue
         if ending in _COMMITTED:
             is_stored = (message, seen) in history.commits[: invocation.last_state]
             require(is_stored, f"{message} ended as {outcome} without such a commit")

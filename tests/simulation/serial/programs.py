@@ -4,7 +4,7 @@ No handler passes `for_update=True`, or reads a lock before a query. Choice 0 is
 """
 
 from dataclasses import dataclass
-from functools import cached_property
+from functools import cached_property, partial
 from itertools import combinations
 
 from shared.testing.verifier.choices import Choices
@@ -12,18 +12,24 @@ from shared.testing.verifier.choices import Choices
 ACCOUNTS = ("a", "b")
 HOLDS = ("x", "y")
 HELD = {"status": "held"}
+CANCELLED = {"status": "cancelled"}
 INITIAL = {
     "a": {"id": "a", "value": 0},
     "x": {"id": "x", "value": 0, **HELD},
 }
 _CONSUMERS = (("queue",) * 2, ("queue",) * 6, ("hub",), ("hub",), ("hub", "queue", "queue"), ("hub",) * 3)
+_SPECIAL_CONSUMERS = (("payer",), ("payer", "payer"), ("payer", "queue"), ("entity",) * 2, ("entity", "payer", "hub"))
+"""A "payer" makes external calls, and an "entity" consumer has `entity_id=`."""
 _QUERIES = ("count", "count", "find")
 _WRITES = ("update", "update", "toggle", "toggle", "toggle", "overwrite", "overwrite", "create")
 _CENSUS = (("count", HELD), ("overwrite", "census"))
 """A handler that has no condition on any document."""
+_AFTER_ASKING = (("overwrite", "census"), ("overwrite", "census"), ("exit", "Refused"))
 _EXITS = ("Refused", "Refused", "Stale", "Processed")
 _PAUSES = (0, 0, 0.01, 0.06, 0.255)
 """Seconds. The last ends just after the handler has lost its turn, while its group is being committed."""
+
+_CALL_SECONDS = (0.02, 0.4)
 
 type Program = tuple[tuple[str, object], ...]
 """Each statement is a verb and its argument. `run` defines the verbs."""
@@ -63,22 +69,55 @@ def among(choices: Choices, options):
 
 def draw(choices: Choices) -> Scenario:
     consistency = among(choices, ("Strong", "Session", "Table"))
+    batches = among(choices, (_draw_plain, _draw_plain, _draw_special, _draw_special, _draw_moves))(choices)
+    if consistency == "Table" and any(batch.consumer == "payer" for batch in batches):
+        consistency = "Strong"  # a table allows no effects
+    return Scenario(consistency, batches)
+
+
+def _draw_plain(choices):
+    return _draw_batches(choices, _CONSUMERS)
+
+
+def _draw_special(choices):
+    return _draw_batches(choices, _SPECIAL_CONSUMERS)
+
+
+def _draw_moves(choices):
+    """Handlers that each add a hold unless there is one in either status, while others move it between the two."""
+    batches = []
+    for number in range(among(choices, (2, 3, 4))):
+        first, second = among(choices, ((HELD, CANCELLED), (CANCELLED, HELD)))
+        asking = (("count", first), ("count", second), among(choices, _AFTER_ASKING))
+        programs = [(("flip", "x"),)] * among(choices, (1, 3)) if number % 2 else [asking]
+        messages = {f"m{number}{position}": program for position, program in enumerate(programs)}
+        arrivals = (among(choices, (0, 0.004, 0.02, 0.03, 0.05)) for _ in messages)
+        batches += [Batch("queue", number, at, {id: messages[id]}) for id, at in zip(messages, arrivals, strict=True)]
+    return batches
+
+
+def _draw_batches(choices, mixes):
     instances = among(choices, (1, 1, 2, 3))
     # A scenario with few documents or one kind of consumer reaches rare races more often than an even mix.
     ids = among(choices, (ACCOUNTS, HOLDS, HOLDS, ACCOUNTS + HOLDS))
-    consumers = among(choices, _CONSUMERS) + ("second writer",) * among(choices, (0, 1, 1, 2))
+    consumers = among(choices, mixes) + ("second writer",) * among(choices, (0, 1, 1, 2))
+    if "payer" in consumers:
+        consumers += ("auditor",) * choices.pick(2)
     batches = []
     for number, consumer in enumerate(consumers):
         instance = choices.pick(instances)
         if consumer == "second writer":
             arrives_at = among(choices, (0.01, 0.02, 0.04, 0.15))
             programs = [_draw_writer(choices, ids)]
+        elif consumer == "auditor":
+            arrives_at = among(choices, (0.08, 0.2))
+            programs = [(*(("read", id) for id in ids), ("exit", among(choices, _EXITS[1:3])))]
         else:
             arrives_at = among(choices, (0, 0, 0.004, 0.03))
-            programs = _draw_hub_batch(choices, ids) if consumer == "hub" else [_draw_program(choices, ids)]
+            programs = _draw_hub_batch(choices, ids) if consumer == "hub" else [_DRAWERS[consumer](choices, ids)]
         messages = {f"m{number}{position}": program for position, program in enumerate(programs)}
         batches.append(Batch(consumer, instance, arrives_at, messages))
-    return Scenario(consistency, batches)
+    return batches
 
 
 def _draw_writer(choices, ids):
@@ -126,10 +165,29 @@ def _draw_program(choices, ids):
     return tuple(statements)
 
 
+def _draw_payer(choices, ids):
+    """A handler with one or two calls, anywhere before a `create`, which has to come last."""
+    statements = list(_draw_program(choices, ids))
+    if choices.pick(2):
+        statements.insert(0, ("read", among(choices, ids)))
+
+    for _ in range(among(choices, (1, 1, 2))):
+        places = len(statements) + (statements[-1][0] != "create")
+        statements.insert(places - 1 - choices.pick(places), ("call", among(choices, _CALL_SECONDS)))
+    return tuple(statements)
+
+
+def _draw_entity(choices, ids):
+    return ("create own", None), *_draw_program(choices, ids)
+
+
+_DRAWERS = {"queue": _draw_program, "payer": _draw_payer, "entity": _draw_entity}
+
+
 async def run(message: str, program: Program, work, pause) -> tuple[str, list[int]]:
     """Run a program on a unit of work or on the model. Return its ending, and the values that it depended on."""
     seen = []
-    for verb, argument in program:
+    for position, (verb, argument) in enumerate(program):
         # What is written depends on the writer and on all that it has seen, so a wrong read spreads.
         value = sum(seen) + int(message.removeprefix("m")) + 1
         match verb:
@@ -138,6 +196,17 @@ async def run(message: str, program: Program, work, pause) -> tuple[str, list[in
             case "exit if odd":
                 if sum(seen) % 2:
                     return argument, seen
+            case "exit":
+                return argument, seen
+            case "call":
+                # The provider answers with the request, so a call that was made for other reads shows in the result.
+                answer = partial(_answer, value, partial(pause, argument))
+                seen.append(await work.effect("call", answer, key=position, request=value))
+            case "create own":
+                work.create(_document(message, value))
+            case "flip":
+                document = await work.get(argument)
+                work.replace(document | (CANCELLED if document["status"] == "held" else HELD))
             case "glance":
                 await work.get(argument)
             case "browse":
@@ -167,6 +236,11 @@ async def run(message: str, program: Program, work, pause) -> tuple[str, list[in
                 else:
                     work.delete(argument)
     return "Processed", seen
+
+
+async def _answer(request, wait, _key):
+    await wait()
+    return request
 
 
 def _document(id, value):

@@ -2,17 +2,21 @@
 
 import asyncio
 import json
+from datetime import timedelta
 from functools import partial
 
 from shared.idempotency import (
+    Busy,
     Delivery,
     DeliveryEnded,
+    Effect,
     InboxMarker,
     Refused,
     RetentionWindow,
     Superseded,
     TransientFailure,
 )
+from shared.idempotency.markers.placement import EntityAsMarker
 from tests.support.consumers import build_consumer
 from tests.support.effect_bench import LoopClock, ending
 
@@ -85,8 +89,8 @@ class World:
             invocation = await self._invoke(consumer, batch, 1 if consumer.stream else attempt)
             if invocation.cancelled() or isinstance(invocation.exception(), TransientFailure):
                 await asyncio.sleep(among(self.choices, (0.001, 0.1)))
-            else:
-                return invocation.result()
+            elif not any(isinstance(outcome, Busy) for outcome in invocation.result()):
+                return
         raise Violation(f"no invocation of {list(batch.programs)} returns")
 
     async def _invoke(self, consumer, batch, attempt):
@@ -101,13 +105,17 @@ class World:
         return invocation
 
     def _consumer(self, name, connection):
+        retention = RetentionWindow(_DAY)
+        in_entity = EntityAsMarker(lambda delivery: delivery.message_id, retention)
         return build_consumer(
             name=name,
             parse=lambda delivery: delivery.message_id,
             partition=lambda _: PARTITION,
             handler=self._handle,
             store=connection,
-            placement=InboxMarker(RetentionWindow(_DAY)),
+            placement=in_entity if name == "entity" else InboxMarker(retention),
+            entity_markers=any(batch.consumer == "entity" for batch in self.scenario.batches),
+            effects=[Effect(name="call", keys_honoured_for=timedelta(days=1))] if name == "payer" else [],
             stream=name == "hub",
             clock=LoopClock(),
             hook=self._observe,
@@ -124,10 +132,11 @@ class World:
 
     def _observe(self, event):
         """Unlike the return value, the hook also has the outcomes of an invocation that is cancelled."""
-        if not isinstance(event, DeliveryEnded) or event.outcome is None:
+        if not isinstance(event, DeliveryEnded) or isinstance(event.outcome, Busy | None):
             return
         message, end = event.delivery.message_id, ending(event.outcome)
         seen = json.loads(event.outcome.description) if end in _EXCEPTIONS else getattr(event.outcome, "result", None)
         self._outcomes[message] = end, seen
         self.reached.add(end)
+        self.reached.add(f"{event.consumer} {end}")
         self.note(message, "ends as", end)
