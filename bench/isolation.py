@@ -13,21 +13,43 @@ import random
 import time
 from collections.abc import Callable, Coroutine, Iterator
 from datetime import UTC, datetime
+from enum import Enum
+from itertools import count
+from statistics import median
 from typing import Any, cast
 
 from shared.app import Adapters, IdempotentApp, Runtime
 from shared.app.wiring.triggers import functions_for
-from shared.idempotency import Create, Delivery, UnitOfWork
+from shared.idempotency import Create, Delivery, Effect, UnitOfWork
 from shared.stores.memory import MemoryStore
 from shared.testing.fakes.loop import Loop, VirtualClock
 
 from .measuring import MILLISECONDS, Phase, enqueued, received
 from .messages import InstantSettlement
 
+type _Worker = dict[str, Callable[..., Any]]
+"""The Azure function for each queue."""
+
 _REQUEST_SECONDS = 0.006
 _CONCURRENT_CALLS = 16
 """The host's default for the messages that a worker processes at once."""
-_READS = ("nothing", "a document that it rewrites", "a document that it does not write", "with `find`")
+_CALL_SECONDS = 1.0
+_SLOW_QUERY_SECONDS = 0.05
+_RATE = 100
+"""The messages a second that a busy partition receives."""
+_WORKERS = (1, 4, 16)
+
+
+class Handler(Enum):
+    """What a handler does before it creates its document."""
+
+    BLIND = "reads nothing"
+    REWRITING = "rewrites the settings"
+    READING = "reads the settings"
+    FINDING = "uses `find`"
+    PAYING_BLIND = "reads nothing, and pays"
+    PAYING = "reads the settings, and pays"
+
 
 app = IdempotentApp(database="shop")
 tenants = app.container("tenants", partition_key="/tenant")
@@ -35,69 +57,112 @@ tenants = app.container("tenants", partition_key="/tenant")
 
 @app.on_queue("notes", container=tenants, partition="tenant")
 async def keep_note(note: dict[str, Any], work: UnitOfWork) -> None:
-    match _READS.index(note["reads"]):
-        case 1:
+    match Handler[note["handler"]]:
+        case Handler.REWRITING:
             work.replace(await work.get("settings"))
-        case 2:
+        case Handler.READING:
             await work.get("settings")
-        case 3:
+        case Handler.FINDING:
             await work.find({"id": "settings"})
     work.create({"id": note["id"]})
+
+
+@app.on_queue("fees", container=tenants, partition="tenant", effects=[Effect(name="charge")])
+async def charge_fee(fee: dict[str, Any], work: UnitOfWork) -> None:
+    if Handler[fee["handler"]] is Handler.PAYING:
+        await work.get("settings")
+    await work.effect("charge", lambda _key: asyncio.sleep(_CALL_SECONDS), request=fee)
+    work.create({"id": fee["id"]})
 
 
 class DistantStore:
     """Counts and delays the requests to a store."""
 
-    def __init__(self, store: MemoryStore) -> None:
+    def __init__(self, store: MemoryStore, query_seconds: float) -> None:
         self.requests = 0
         self._store = store
+        self._query_seconds = query_seconds
 
     def __getattr__(self, name: str) -> Any:
         member = getattr(self._store, name)
+        seconds = self._query_seconds if name == "find" else _REQUEST_SECONDS
 
         async def request(*args: Any, **kwargs: Any) -> Any:
             self.requests += 1
-            await asyncio.sleep(_REQUEST_SECONDS / 2)
+            await asyncio.sleep(seconds / 2)
             try:
                 return await member(*args, **kwargs)
             finally:
-                await asyncio.sleep(_REQUEST_SECONDS / 2)
+                await asyncio.sleep(seconds / 2)
 
         return request if name in ("read", "read_many", "find", "partitions", "commit") else member
 
 
-async def _process(loop: Loop, reads: str, partitions: list[str], workers: int) -> int:
-    """Process one message for each item of `partitions`, and return the number of requests."""
-    clock = VirtualClock(loop, datetime.now(UTC))
-    memory = MemoryStore("tenant", clock)
-    for partition in set(partitions):
-        await memory.commit(partition, [Create("settings", {})])
-    store = DistantStore(memory)
+class Shop:
+    """Several workers on one store, in virtual time."""
 
-    async def receive(function: Callable[..., Any], waiting: Iterator[tuple[int, str]]) -> None:
-        for number, partition in waiting:
-            body = json.dumps({"id": f"note-{number}", "tenant": partition, "reads": reads}).encode()
-            delivery = enqueued(Delivery(source="notes", message_id=str(number), body=body))
-            await function(received(delivery, Phase.NEW), InstantSettlement())
+    def __init__(self, workers: int, query_seconds: float = _REQUEST_SECONDS) -> None:
+        random.seed(0)  # for the arrivals, and the pauses after conflicts
+        self.loop = Loop()  # type: ignore[abstract]
+        clock = VirtualClock(self.loop, datetime.now(UTC))
+        self._memory = MemoryStore("tenant", clock)
+        self.store = DistantStore(self._memory, query_seconds)
 
-    adapters = Adapters(store=lambda _: cast(Any, store), clock=clock)
-    functions = [functions_for(Runtime(app, {}, adapters))[0].build().get_user_function() for _ in range(workers)]
-    waiting = enumerate(partitions)
-    await asyncio.gather(*(receive(function, waiting) for function in functions for _ in range(_CONCURRENT_CALLS)))
+        adapters = Adapters(store=lambda _: cast(Any, self.store), clock=clock)
+        self._workers = [_functions_of(Runtime(app, {}, adapters)) for _ in range(workers)]
+        self._numbers = count()
 
-    for number, partition in enumerate(partitions):
-        assert await memory.read(partition, f"note-{number}"), "A message was not processed."
-    return store.requests
+    async def work_off(self, handler: Handler, partitions: list[str]) -> None:
+        """Process one message for each item of `partitions`, as fast as the workers can."""
+        await self._add_settings(set(partitions))
+
+        async def receive(worker: _Worker, waiting: Iterator[str]) -> None:
+            for partition in waiting:
+                await self._process(worker, handler, partition)
+
+        waiting = iter(partitions)
+        await asyncio.gather(*(receive(worker, waiting) for worker in self._workers for _ in range(_CONCURRENT_CALLS)))
+
+    async def keep_busy(self, handler: Handler, messages: int, finds: int = 0) -> tuple[list[float], list[float]]:
+        """Send messages to one partition at random times, and among them some whose handler uses `find`.
+
+        Return how long each message of the two kinds took.
+        """
+        await self._add_settings({"busy"})
+
+        def start(kind: Handler) -> asyncio.Task[float]:
+            return asyncio.create_task(self._process(random.choice(self._workers), kind, "busy"))  # noqa: S311
+
+        steady = []
+        finding = []
+        for number in range(messages):
+            await asyncio.sleep(random.expovariate(_RATE))
+            steady.append(start(handler))
+            if number * finds % messages < finds:
+                finding.append(start(Handler.FINDING))
+        return await asyncio.gather(*steady), await asyncio.gather(*finding)
+
+    async def _add_settings(self, partitions: set[str]) -> None:
+        for partition in partitions:
+            await self._memory.commit(partition, [Create("settings", {})])
+
+    async def _process(self, worker: _Worker, handler: Handler, partition: str) -> float:
+        """Return the seconds until the message is processed."""
+        id = f"note-{next(self._numbers)}"
+        source = "fees" if handler in (Handler.PAYING, Handler.PAYING_BLIND) else "notes"
+        body = json.dumps({"id": id, "tenant": partition, "handler": handler.name}).encode()
+        started = self.loop.time()
+
+        delivery = enqueued(Delivery(source=source, message_id=id, body=body))
+        await worker[source](received(delivery, Phase.NEW), InstantSettlement())
+
+        assert await self._memory.read(partition, id), "A message was not processed."
+        return self.loop.time() - started
 
 
-def measure(reads: str, partitions: list[str], workers: int = 1) -> tuple[int, float, float]:
-    """Return the requests, the virtual seconds and the CPU seconds."""
-    random.seed(0)  # for the pauses after conflicts
-    loop = Loop()  # type: ignore[abstract]
-    started = time.process_time()
-
-    requests = run_in_virtual_time(loop, _process(loop, reads, partitions, workers))
-    return requests, loop.time(), time.process_time() - started
+def _functions_of(runtime: Runtime) -> _Worker:
+    keep, charge = (function.build().get_user_function() for function in functions_for(runtime)[:2])
+    return {"notes": keep, "fees": charge}
 
 
 def run_in_virtual_time[T](loop: Loop, work: Coroutine[Any, Any, T]) -> T:
@@ -109,20 +174,51 @@ def run_in_virtual_time[T](loop: Loop, work: Coroutine[Any, Any, T]) -> T:
     return task.result()
 
 
+def _print_costs(messages: int) -> None:
+    partitions = [f"tenant-{number}" for number in range(messages)]
+
+    print("| the handler | requests for a message | CPU, ms |\n|---|---|---|")
+    for handler in Handler:
+        shop = Shop(workers=1)
+        started = time.process_time()
+        run_in_virtual_time(shop.loop, shop.work_off(handler, partitions))
+        cpu = time.process_time() - started
+        print(f"| {handler.value} | {shop.store.requests / messages:.1f} | {cpu / messages * MILLISECONDS:.2f} |")
+
+
+def _print_backlog(messages: int) -> None:
+    print("\n| workers on one partition | requests | virtual seconds |\n|---|---|---|")
+    for workers in _WORKERS:
+        shop = Shop(workers)
+        run_in_virtual_time(shop.loop, shop.work_off(Handler.READING, ["busy"] * messages))
+        print(f"| {workers} | {shop.store.requests} | {shop.loop.time():.2f} |")
+
+
+def _print_slow_finds(messages: int) -> None:
+    print("\n| workers | slowest message with `find`, s | slowest other message, s |\n|---|---|---|")
+    for workers in _WORKERS:
+        shop = Shop(workers, _SLOW_QUERY_SECONDS)
+        steady, finding = run_in_virtual_time(shop.loop, shop.keep_busy(Handler.READING, messages, finds=10))
+        print(f"| {workers} | {max(finding):.2f} | {max(steady):.2f} |")
+
+
+def _print_payments(messages: int) -> None:
+    shop = Shop(workers=_WORKERS[-1])
+    seconds, _ = run_in_virtual_time(shop.loop, shop.keep_busy(Handler.PAYING, messages))
+
+    print("\n| requests for a paying message | median, s | slowest, s |\n|---|---|---|")
+    print(f"| {shop.store.requests / messages:.1f} | {median(seconds):.2f} | {max(seconds):.2f} |")
+
+
 def run(messages: int) -> None:
     logging.disable(logging.WARNING)  # The app has no topology.json of its own.
-    separate = [f"tenant-{number}" for number in range(messages)]
-    measure(_READS[0], separate[:1])  # imports what the library loads on first use
+    shop = Shop(workers=1)
+    run_in_virtual_time(shop.loop, shop.work_off(Handler.PAYING, ["first"]))  # imports what is loaded on first use
 
-    print("| the handler reads | requests for a message | CPU, ms |\n|---|---|---|")
-    for reads in _READS:
-        requests, _, cpu = measure(reads, separate)
-        print(f"| {reads} | {requests / messages:.1f} | {cpu / messages * MILLISECONDS:.2f} |")
-
-    print("\n| workers on one partition | requests | virtual seconds |\n|---|---|---|")
-    for workers in (1, 4, 16):
-        requests, seconds, _ = measure(_READS[2], ["busy"] * messages, workers)
-        print(f"| {workers} | {requests} | {seconds:.2f} |")
+    _print_costs(messages)
+    _print_backlog(messages)
+    _print_slow_finds(messages)
+    _print_payments(messages)
 
 
 def main() -> None:
