@@ -1,0 +1,224 @@
+"""Describes pydantic models and dataclasses in one way."""
+
+import dataclasses
+from collections import deque
+from collections.abc import Callable, Mapping
+from dataclasses import MISSING, dataclass, is_dataclass, replace
+from functools import lru_cache
+from typing import Any, get_origin
+
+from ...storage.serialization import to_json
+from ...storage.store import Body
+from .hints import parts_of, resolved_hint, tags_of
+
+_COLLECTIONS = (list, tuple, set, frozenset, deque)
+
+
+@dataclass(frozen=True, slots=True)
+class Field:
+    attribute: str
+    name: str
+    """The name under which the field is written."""
+    aliases: tuple[str, ...]
+    """The names under which it is read."""
+    hint: object
+    tags: list[object] | None
+    """The values that a `Literal` field allows."""
+    is_required: bool
+    default: Callable[[], object] | None
+    """Returns the default. It is None if there is none, or if the default is generated."""
+
+    @property
+    def is_generated(self) -> bool:
+        """Whether the default can differ each time, as a new id or the present time does."""
+        return not self.is_required and self.default is None
+
+    def name_in(self, stored: Body) -> str | None:
+        if self.name in stored:
+            return self.name
+        return next((alias for alias in self.aliases if alias in stored), None)
+
+
+@dataclass(frozen=True, slots=True, eq=False)
+class ModelClass:
+    kind: Any
+    fields: tuple[Field, ...]
+    names: frozenset[str]
+    """Each name under which the class reads or writes a field, such as a field's name before it was renamed."""
+    alias_paths: Mapping[str, set[object]]
+    """For a name at which an `AliasPath` begins, the keys or indexes inside it that the class reads whole."""
+    extra: str | None
+    """Pydantic's setting for undeclared fields."""
+    has_validators: bool
+    converts_input: bool
+    """Whether undeclared fields can affect what the class reads, through a validator or an `AliasPath`."""
+
+    @property
+    def is_pydantic(self) -> bool:
+        return hasattr(self.kind, "__pydantic_validator__")
+
+    def parse(self, stored: Body, **options: object) -> Any:
+        """Return the instance that pydantic makes of a stored value, or None if it makes none."""
+        if not self.is_pydantic:
+            return None
+        try:
+            # A validator may change its input, so it gets a copy.
+            return self.kind.__pydantic_validator__.validate_python(to_json(stored), strict=False, **options)
+        except Exception:  # noqa: BLE001 - the app's validators can raise anything for a value of another class
+            return None
+
+    def undeclared(self, stored: Body) -> dict[str, Any]:
+        undeclared = {name: value for name, value in stored.items() if name not in self.names}
+        for name, read in self.alias_paths.items():
+            value = undeclared.get(name)
+            if isinstance(value, dict | list) and read.issuperset(
+                value if isinstance(value, dict) else range(len(value))
+            ):
+                del undeclared[name]
+        return undeclared
+
+    def lacks_required_field(self, stored: Body) -> bool:
+        return any(field.is_required and field.name_in(stored) is None for field in self.fields)
+
+    def has_other_tag(self, stored: Body) -> bool:
+        """Return whether a stored value contradicts one of the `Literal` fields."""
+        for field in self.fields:
+            if field.tags is not None and (name := field.name_in(stored)) and stored[name] not in field.tags:
+                return True
+        return False
+
+    def written_as(self, written: Body) -> "ModelClass":
+        """Return this class with the names in an instance's JSON, which a serializer or an outer model can choose."""
+        fields = self.fields
+        is_renamed = is_dataclass(self.kind) and not written.keys() >= {field.name for field in fields}
+        if is_renamed and len(written) >= len(fields):
+            fields = tuple(replace(field, name=name) for field, name in zip(fields, written, strict=False))
+        elif written.keys() <= self.names:
+            return self
+        return replace(self, fields=fields, names=self.names.union(written))
+
+    def members(self, model: object) -> dict[str, Any]:
+        """Return the values of an instance's fields, by the names under which they are written."""
+        if is_dataclass(model):
+            return {field.name: getattr(model, field.attribute, None) for field in self.fields}
+        values = getattr(model, "__dict__", {})  # Reading a deprecated field as an attribute would warn.
+        return {field.name: values.get(field.attribute) for field in self.fields}
+
+
+def is_model_class(kind: object) -> bool:
+    return isinstance(kind, type) and (is_dataclass(kind) or hasattr(kind, "model_fields")) and not is_root(kind)
+
+
+def is_root(kind: type) -> bool:
+    return getattr(kind, "__pydantic_root_model__", False)
+
+
+def unwrapped(value: Any) -> Any:
+    """Return what a root model holds, because only that is written."""
+    while is_root(type(value)):
+        value = value.root
+    return value
+
+
+def is_collection(value: object, written: object) -> bool:
+    """Return whether `written` lists the items of `value`. A custom serializer can write something else."""
+    return isinstance(value, _COLLECTIONS) and isinstance(written, list) and len(value) == len(written)
+
+
+def members_of(value: Any, written: Body) -> dict[str, Any]:
+    """Return the parts of a model or a dict, by their names in its JSON."""
+    if is_model_class(type(value)):
+        return describe(type(value)).written_as(written).members(value)
+    if not isinstance(value, Mapping):
+        return {}
+    if value.keys() <= written.keys():
+        return dict(value)
+    return dict(zip(written, value.values(), strict=False))  # JSON has turned the keys into strings.
+
+
+def _describe(kind: Any) -> ModelClass:
+    config = getattr(kind, "model_config", {})
+    infos = getattr(kind, "__pydantic_fields__", {})
+    if is_dataclass(kind) and "__pydantic_fields__" not in vars(kind):
+        fields = [_dataclass_field(kind, field) for field in dataclasses.fields(kind)]  # type: ignore[arg-type]
+    else:
+        reads_names = bool(config.get("validate_by_name") or config.get("populate_by_name") or is_dataclass(kind))
+        fields = [_pydantic_field(attribute, info, reads_names) for attribute, info in infos.items()]
+
+    names = {name for field in fields for name in (field.name, *field.aliases)}
+    names |= {info.alias or name for name, info in getattr(kind, "model_computed_fields", {}).items()}
+    excluded = {attribute for attribute, info in infos.items() if info.exclude}
+
+    alias_paths: dict[str, set[object]] = {}
+    for attribute, info in infos.items():
+        for first, *rest in _paths_of(attribute, info):
+            if rest:
+                alias_paths.setdefault(first, set()).update(rest if len(rest) == 1 else ())
+
+    decorators = getattr(kind, "__pydantic_decorators__", None)
+    of_model = [*decorators.model_validators.values(), *decorators.root_validators.values()] if decorators else []
+    of_fields = decorators and (decorators.field_validators or decorators.validators)
+    annotations = [part for info in infos.values() for part in (*info.metadata, *parts_of(info.annotation))]
+    return ModelClass(
+        kind=kind,
+        fields=tuple(field for field in fields if field.attribute not in excluded),
+        names=frozenset(names),
+        alias_paths=alias_paths,
+        extra=config.get("extra"),
+        has_validators=bool(of_model or of_fields or any(map(_is_validator, annotations))),
+        converts_input=bool(alias_paths) or any(validator.info.mode != "after" for validator in of_model),
+    )
+
+
+describe: Callable[[type], ModelClass] = lru_cache(maxsize=256)(_describe)
+"""Bounded, because a handler can define a new class on every call."""
+
+
+def _dataclass_field(kind: type, field: dataclasses.Field[Any]) -> Field:
+    hint = resolved_hint(kind, field)
+    return Field(
+        attribute=field.name,
+        name=field.name,
+        aliases=(),
+        hint=hint,
+        tags=tags_of(hint),
+        is_required=field.init and field.default is MISSING and field.default_factory is MISSING,
+        default=_default(field.default, field.default_factory, hint) if field.init else None,
+    )
+
+
+def _pydantic_field(attribute: str, info: Any, reads_names: bool) -> Field:
+    aliases = [first for first, *rest in _paths_of(attribute, info) if not rest]
+    has_constant = not info.is_required() and info.default_factory is None
+    factory = None if info.default_factory_takes_validated_data else info.default_factory
+    return Field(
+        attribute=attribute,
+        name=info.serialization_alias or attribute,
+        aliases=(*aliases, attribute) if reads_names else tuple(aliases),
+        hint=info.annotation,
+        tags=tags_of(info.annotation),
+        is_required=info.is_required(),
+        default=_default(info.default if has_constant else MISSING, factory, info.annotation),
+    )
+
+
+def _paths_of(attribute: str, info: Any) -> list[list[Any]]:
+    """Return the paths at which pydantic looks for a field."""
+    choices = getattr(info.validation_alias, "choices", [info.validation_alias or attribute])
+    return [getattr(choice, "path", [choice]) for choice in choices]
+
+
+def _default(constant: object, factory: Any, hint: object) -> Callable[[], object] | None:
+    """Return a function for a default that is always the same. A function's result is so only if it is a collection."""
+    if constant is not MISSING:
+        return lambda: constant
+    if is_model_class(factory):
+        return None if any(field.is_generated for field in describe(factory).fields) else factory
+
+    is_repeatable = isinstance(factory, type) or (get_origin(hint) or hint) in (dict, *_COLLECTIONS)
+    return factory if is_repeatable and callable(factory) else None
+
+
+def _is_validator(annotation: object) -> bool:
+    """Recognise the `BeforeValidator` and its relatives in an `Annotated` type."""
+    return hasattr(annotation, "__get_pydantic_core_schema__") and "func" in dir(annotation)

@@ -1,0 +1,146 @@
+"""Finds out what a pydantic model's validators make of a stored value.
+
+A validator can migrate an old document, for example by renaming `mail` to `email`. The old name must then not be kept
+as an undeclared field. So the value is parsed with `extra="allow"`, which shows the fields that the validators pass on.
+
+A validator that builds its result from the fields that it knows also drops another service's fields, without meaning to
+delete them. A made-up field, the probe, tells the two apart: where it is dropped too, the value counts as it is stored.
+"""
+
+from collections import Counter
+from collections.abc import Iterator
+from dataclasses import is_dataclass
+from typing import Any
+
+from ...storage.serialization import to_json
+from ...storage.store import Body
+from .classes import ModelClass, describe, is_collection, is_model_class, members_of, unwrapped
+
+type _Path = tuple[str, ...]
+
+_PROBE = "Undeclared_probeField"
+"""It mixes styles, so that a validator that converts every name does not pass it on."""
+
+
+def migrated(model_class: ModelClass, stored: Body) -> Body:
+    """Return a stored value as the class's validators pass it on, with its undeclared fields."""
+    if not model_class.has_validators or (passed := _passed_on(model_class, stored)) is None:
+        return stored
+
+    removed_from = {path[:-1] for path in _paths(stored) - _paths(passed)}
+    probed = _with_probes(stored, {path for path in removed_from if not path or path[0] in passed})
+    passed_probes = (_passed_on(model_class, probed) or {}) if removed_from else passed
+
+    result = dict(stored)
+    if _PROBE in passed_probes:
+        left = passed.keys() | model_class.names | model_class.alias_paths.keys()
+        result = {name: value for name, value in stored.items() if name in left}
+
+    for field in model_class.fields:
+        name = field.name
+        is_traced = name in passed and field.name_in(stored) in (name, None)
+        if is_traced and _count_probes(probed.get(name)) == _count_probes(passed_probes.get(name)):
+            result[name] = passed[name]
+    return result
+
+
+def reads_alike(model_class: ModelClass, written: Body, merged: Body) -> bool:
+    """Return whether the class makes the same of its JSON with and without the fields that `merged` adds."""
+    expected, repeated, actual = (_read(model_class, body) for body in (written, written, merged))
+    if expected is None or repeated is None or actual is None:
+        return False
+
+    # A validator can set a field to something new each time, such as the present time.
+    return all(actual.get(name) == value for name, value in expected.items() if repeated.get(name) == value)
+
+
+def _read(model_class: ModelClass, body: Body) -> Body | None:
+    model = model_class.parse(body)
+    return None if model is None else _given_fields(model)
+
+
+def _passed_on(model_class: ModelClass, stored: Body) -> Body | None:
+    """Return the JSON of a parsed value with the undeclared fields at every depth, or None if that is unknown."""
+    model = model_class.parse(stored, extra="allow")  # This fails before pydantic 2.12.
+    if model is None or (passed := _given_fields(model)) is None:
+        return None
+
+    extras = {name: _add_extras(member, passed.get(name)) for name, member in members_of(model, passed).items()}
+    names = {name for added in extras.values() for name, _ in added}
+    originals = {(name, repr(value)) for name, value in _entries(stored) if name in names}
+    for name, added in extras.items():
+        if not added <= originals:
+            passed[name] = stored.get(name)  # A validator has altered undeclared fields, which must stay as they are.
+    return _extras_of(model) | passed
+
+
+def _given_fields(model: Any) -> dict[str, Any] | None:
+    """Return a model's JSON without the defaults that it has filled in, or None if it writes no object."""
+    try:
+        written = model.__pydantic_serializer__.to_python(
+            model, mode="json", by_alias=True, exclude_unset=True, warnings=False
+        )
+    except Exception:  # noqa: BLE001 - the app's serializers can raise anything for a value that it never writes
+        return None
+    return written if isinstance(written, dict) else None
+
+
+def _add_extras(value: Any, written: Any) -> set[tuple[str, str]]:
+    """Add the undeclared fields of the models in a value to its JSON, and return their names and representations."""
+    value = unwrapped(value)
+    added: set[tuple[str, str]] = set()
+    if is_collection(value, written):
+        added.update(*map(_add_extras, value, written))
+    elif isinstance(written, dict):
+        for name, member in members_of(value, written).items():
+            if isinstance(written.get(name), dict | list):
+                added |= _add_extras(member, written[name])
+        for name, extra in _extras_of(value).items():
+            written.setdefault(name, extra)
+            added.add((name, repr(extra)))
+    return added
+
+
+def _extras_of(value: object) -> dict[str, Any]:
+    if not is_model_class(type(value)):
+        return {}
+    if not is_dataclass(value):
+        return dict(to_json(getattr(value, "model_extra", None) or {}))
+
+    attributes = {field.attribute for field in describe(type(value)).fields}
+    return {name: to_json(extra) for name, extra in getattr(value, "__dict__", {}).items() if name not in attributes}
+
+
+def _with_probes(value: Any, paths: set[_Path], path: _Path = ()) -> Any:
+    """Return a copy with a probe in each object at one of the paths."""
+    if isinstance(value, list):
+        return [_with_probes(item, paths, path) for item in value]
+    if not isinstance(value, dict):
+        return value
+
+    copy = {name: _with_probes(member, paths, (*path, name)) for name, member in value.items()}
+    return copy | {_PROBE: _PROBE} if path in paths else copy
+
+
+def _count_probes(value: object) -> int:
+    return sum(name == _PROBE for name, _ in _entries(value))
+
+
+def _paths(value: object) -> Counter[_Path]:
+    return Counter(path for path, _ in _walk(value, ()))
+
+
+def _entries(value: object) -> Iterator[tuple[str, object]]:
+    return ((path[-1], member) for path, member in _walk(value, ()))
+
+
+def _walk(value: object, path: _Path) -> Iterator[tuple[_Path, object]]:
+    """Yield the path and the value of each field in a JSON value. The items of a list share a path."""
+    if isinstance(value, list):
+        for item in value:
+            yield from _walk(item, path)
+    elif isinstance(value, dict):
+        for name, member in value.items():
+            yield (*path, name), member
+            if isinstance(member, dict | list):
+                yield from _walk(member, (*path, name))

@@ -1,0 +1,256 @@
+"""Reads stored values as the models that a handler writes in their place would.
+
+To tell whether a nested model has changed, its JSON is compared with the *reading* of the stored value: the JSON that
+its class would write after it had read that value, with defaults and in its own formats. Pydantic provides the reading
+of its classes. For a plain dataclass, or a value that pydantic rejects, it is put together from the class's fields.
+
+A reading depends on the written classes, and not on a written value. So the items of a list are read once each, and can
+be looked up by their readings.
+"""
+
+from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping
+from contextlib import suppress
+from datetime import date, datetime, time
+from decimal import Decimal
+from enum import IntEnum
+from functools import cached_property
+from typing import Any
+from uuid import UUID
+
+from ...storage.serialization import to_json
+from ...storage.store import Body
+from .classes import ModelClass, describe, is_collection, is_model_class, is_root, members_of, unwrapped
+from .hints import Unresolved, parts_of
+from .migrations import migrated
+
+type Ignored = frozenset["Slot"]
+"""The fields that a comparison leaves out, because a stored value lacks them and their defaults are generated."""
+
+_PARSERS: dict[type, Callable[[str], object]] = {
+    datetime: datetime.fromisoformat,
+    date: date.fromisoformat,
+    time: time.fromisoformat,
+    Decimal: Decimal,
+    UUID: UUID,
+}
+
+
+class _Fit(IntEnum):
+    NONE = 0
+    NAMES_ONLY = 1
+    """The value has the required fields and the tags, but pydantic rejects it."""
+    VALID = 2
+
+
+class Slot:
+    """A position in the written document, such as `lines[*].product`, with all the values that are written there."""
+
+    def __init__(self, values: list[Any], written: list[Any], hints: Iterable[object] = ()) -> None:
+        roots = set(filter(is_root, set(map(type, values))))
+        self._values = list(map(unwrapped, values)) if roots else values
+        self._written = written
+        self._hints = [*hints, *roots]
+        self._children: dict[str | None, Slot] = {}
+        self._readings: dict[tuple[type, int], Reading] = {}
+
+        examples = dict(zip(map(type, self._values), written, strict=True))
+        self.classes = {
+            kind: describe(kind).written_as(example)
+            for kind, example in examples.items()
+            if is_model_class(kind) and isinstance(example, dict)
+        }
+        self.has_dicts = any(issubclass(kind, Mapping) for kind in examples)
+        self._parsers = [parse for kind, parse in _PARSERS.items() if kind in examples]
+        self._fields = [field for model_class in self.classes.values() for field in model_class.fields]
+        self._field_names = {field.name for field in self._fields}
+
+    @cached_property
+    def annotated(self) -> list[type]:
+        """The model classes that the annotations of this position name."""
+        return list(dict.fromkeys(filter(is_model_class, self._annotation_parts)))
+
+    @cached_property
+    def is_resolved(self) -> bool:
+        """Whether the annotations name no unknown class, which a stored value might belong to."""
+        unknown = {part.__name__ for part in self._annotation_parts if issubclass(part, Unresolved)}
+        return unknown <= {kind.__name__ for kind in self.classes}
+
+    @cached_property
+    def _annotation_parts(self) -> list[type]:
+        parts = [part for hint in self._hints for part in parts_of(hint) if isinstance(part, type)]
+        by_name = {kind.__name__: kind for kind in self.classes}
+        return [by_name.get(part.__name__, part) if issubclass(part, Unresolved) else part for part in parts]
+
+    def child(self, name: str | None = None) -> "Slot":
+        """Return the position of a model's field. The items of lists and the values of dicts share one position."""
+        name = name if name in self._field_names else None
+        if name not in self._children:
+            self._children[name] = self._items() if name is None else self._member(name)
+        return self._children[name]
+
+    def _member(self, name: str) -> "Slot":
+        values = []
+        written = []
+        for value, body in zip(self._values, self._written, strict=True):
+            if type(value) in self.classes and isinstance(body, dict) and name in body:
+                values.append(self.classes[type(value)].members(value).get(name))
+                written.append(body[name])
+        return Slot(values, written, [field.hint for field in self._fields if field.name == name])
+
+    def _items(self) -> "Slot":
+        values: list[Any] = []
+        written: list[Any] = []
+        for value, body in zip(self._values, self._written, strict=True):
+            if is_collection(value, body):
+                values += value
+                written += body
+            elif isinstance(value, Mapping) and isinstance(body, dict):
+                members = members_of(value, body)
+                values += members.values()
+                written += (body[name] for name in members)
+        return Slot(values, written, self._hints)
+
+    def read(self, kind: type, stored: Body) -> "Reading":
+        key = (kind, id(stored))  # The reading keeps `stored` alive, so no other value gets its id.
+        if key not in self._readings:
+            self._readings[key] = Reading(self, self.classes.get(kind) or describe(kind), stored)
+        return self._readings[key]
+
+    def readings(self, stored: object) -> list["Reading"]:
+        """Return a reading by each written class that a stored value may belong to."""
+        if not isinstance(stored, dict):
+            return []
+        readings = [self.read(kind, stored) for kind in self.classes]
+        return [reading for reading in readings if not reading.is_another_class]
+
+    def as_written(self, stored: Any) -> Any:
+        """Return the reading of any stored value."""
+        if readings := self.readings(stored):
+            return max(readings, key=lambda reading: reading.rank).as_written
+        return self.as_plain_value(stored)
+
+    def as_plain_value(self, stored: Any) -> Any:
+        """Return the reading of a stored value that is no model itself, although it can hold models."""
+        if isinstance(stored, dict):
+            return {name: self.child().as_written(member) for name, member in stored.items()}
+        if isinstance(stored, list):
+            return list(map(self.child().as_written, stored))
+
+        for parse in self._parsers:
+            with suppress(ValueError, ArithmeticError):
+                return to_json(parse(str(stored)))
+        return stored
+
+    def ignored_for(self, stored: object) -> Ignored:
+        return frozenset(self._absent_generated_fields(stored))
+
+    def _absent_generated_fields(self, stored: object) -> Iterator["Slot"]:
+        if isinstance(stored, list):
+            for item in stored:
+                yield from self.child()._absent_generated_fields(item)
+        elif isinstance(stored, dict):
+            for field in self._fields:
+                if field.is_generated and field.name_in(stored) is None:
+                    yield self.child(field.name)
+            for name, member in stored.items():
+                if isinstance(member, dict | list):
+                    yield from self.child(name)._absent_generated_fields(member)
+
+    def key(self, written: Any, ignored: Ignored) -> Hashable:
+        """Return a hashable value that is equal for JSON values that are equal, apart from the ignored fields."""
+        if isinstance(written, list):
+            return tuple([self.child().key(item, ignored) for item in written])
+        if not isinstance(written, dict):
+            return written if isinstance(written, Hashable) else repr(written)
+
+        return frozenset(
+            [
+                (name, member if type(member) in (str, int) else self.child(name).key(member, ignored))
+                for name, member in written.items()
+                if not (ignored and self.child(name) in ignored)
+            ]
+        )
+
+
+class Reading:
+    """A stored object as one class reads it. Each answer is computed when it is first needed."""
+
+    def __init__(self, slot: Slot, model_class: ModelClass, stored: Body) -> None:
+        self._slot = slot
+        self._stored = stored
+        self.model_class = model_class
+
+    @cached_property
+    def fields(self) -> Body:
+        """The stored fields after the class's validators have migrated them."""
+        return migrated(self.model_class, self._stored)
+
+    @cached_property
+    def undeclared(self) -> dict[str, Any]:
+        """The undeclared fields of a nested value. A model with `extra="allow"` holds all that it should."""
+        return {} if self.model_class.extra == "allow" else self.model_class.undeclared(self.fields)
+
+    def members(self) -> dict[str, Any]:
+        """Return the stored values of the declared fields, by the names under which they are written."""
+        names = ((field.name, field.name_in(self.fields)) for field in self.model_class.fields)
+        return {name: self.fields[stored_name] for name, stored_name in names if stored_name is not None}
+
+    @cached_property
+    def is_known_as_another_class(self) -> bool:
+        """Whether the value has another tag, or another class of the annotation fits it better."""
+        if self.model_class.has_other_tag(self._stored) and not self.is_parsed:
+            return True
+        rivals = [kind for kind in self._slot.annotated if kind is not self.model_class.kind]
+        return any(self._slot.read(kind, self._stored).rank > self.rank for kind in rivals)
+
+    @cached_property
+    def is_another_class(self) -> bool:
+        """Whether a nested value belongs to another class."""
+        if self.is_known_as_another_class:
+            return True
+        if self._is_annotated and self._shares_fields:
+            return False  # It may have been stored before the class got a further required field.
+        return self.model_class.lacks_required_field(self._stored) and not self.is_parsed
+
+    @cached_property
+    def rank(self) -> tuple[_Fit, int]:
+        """How well the class fits. As in pydantic's unions, the class that declares more of the fields wins."""
+        if self.is_parsed:
+            fit = _Fit.VALID
+        elif self.model_class.lacks_required_field(self._stored) or self.model_class.has_other_tag(self._stored):
+            return _Fit.NONE, 0
+        else:
+            fit = _Fit.NAMES_ONLY if self.model_class.is_pydantic else _Fit.VALID
+        return fit, len(self.fields.keys() & self.model_class.names)
+
+    @cached_property
+    def as_written(self) -> Any:
+        """The JSON that the class would write for this value, or the stored value itself if its class is in doubt."""
+        if not self._slot.is_resolved or not (self._is_annotated or self._shares_fields):
+            return self._stored
+        if self.is_parsed:
+            with suppress(Exception):  # The app's serializers can raise anything for a value that it never writes.
+                return to_json(self._parsed)
+
+        written = {name: self._slot.child(name).as_written(member) for name, member in self.members().items()}
+        for field in self.model_class.fields:
+            if field.name not in written and field.default:
+                written[field.name] = to_json(field.default())
+        return written
+
+    @property
+    def is_parsed(self) -> bool:
+        """Whether pydantic accepts the value."""
+        return self._parsed is not None
+
+    @cached_property
+    def _parsed(self) -> object:
+        return self.model_class.parse(self._stored)
+
+    @property
+    def _is_annotated(self) -> bool:
+        return self.model_class.kind in self._slot.annotated
+
+    @property
+    def _shares_fields(self) -> bool:
+        return not self.model_class.names.isdisjoint(self.fields)
