@@ -75,6 +75,13 @@ class Slot:
         unknown = {part.__name__ for part in self._annotation_parts if issubclass(part, Unresolved)}
         return unknown <= {kind.__name__ for kind in self.classes}
 
+    @property
+    def only_class(self) -> ModelClass | None:
+        """The class of all written values, if the annotations allow no other."""
+        if set(map(type, self._values)) != set(self.annotated) or len(self.annotated) != 1 or not self.is_resolved:
+            return None
+        return self.classes.get(self.annotated[0])
+
     @cached_property
     def _annotation_parts(self) -> list[type]:
         parts = [part for hint in self._hints for part in parts_of(hint) if isinstance(part, type)]

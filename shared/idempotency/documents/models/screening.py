@@ -6,21 +6,24 @@ in C, and the number of Python calls does not grow with the list.
 
 from collections import defaultdict, deque
 from itertools import chain, compress
-from operator import itemgetter, ne
+from operator import itemgetter, le, ne
 from typing import Any
 
 _CONTAINERS = frozenset({dict, list})
 
 
 def may_drop_fields(stored: Any, written: Any) -> bool:
-    """Return False if each object in `stored` has only names that every written object in its position has too."""
+    """Return False if the names in `written` show that `stored` has no undeclared field at any depth."""
     if type(stored) not in _CONTAINERS or type(written) not in _CONTAINERS:
         return False
     if type(stored) is not type(written):
         return True
 
     if isinstance(stored, list):
-        return _have_further_names(differing_items(stored, written), written)
+        if not _have_further_names(differing_items(stored, written), written):
+            return False
+        # The items of a union have different names, but each may only have gained fields.
+        return not are_contained(stored, written[: len(stored)])
 
     if not stored.keys() <= written.keys():
         return True
@@ -35,6 +38,13 @@ def may_drop_fields(stored: Any, written: Any) -> bool:
 def differing_items(stored: list[Any], written: list[Any]) -> list[Any]:
     """Return the stored items that are not written again at the same index."""
     return [*compress(stored, map(ne, stored, written)), *stored[len(written) :]]
+
+
+def are_contained(parts: list[Any], wholes: list[Any]) -> bool:
+    """Return whether each object of one list has only fields and values that its counterpart in another list has."""
+    if len(parts) != len(wholes) or set(map(type, chain(parts, wholes))) != {dict}:
+        return False
+    return all(map(le, map(dict.items, parts), map(dict.items, wholes)))
 
 
 def _have_further_names(stored: list[Any], written: list[Any]) -> bool:

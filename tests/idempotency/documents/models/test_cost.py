@@ -84,6 +84,10 @@ def offers(**further):
     return lambda count: [{"quantity": 1, "reason": reason(number), **further} for number in range(count)]
 
 
+def reasons(count):
+    return [{"code": f"code-{number}"} if number % 2 else {"sku": "tea", "quantity": 1} for number in range(count)]
+
+
 def calls_for(count, annotation, make, change):
     """Return the number of function calls in the merge, and the lines that it stores."""
     order = create_model("Order", status=(str, ...), lines=(annotation, ...))
@@ -115,6 +119,7 @@ NOTHING_UNDECLARED = {
     "a new optional field": (list[Line], lines_with(), leave),
     "a new optional field in a dataclass": (list[PlainLine], lines_with(), leave),
     "a new optional field in a dict": (dict[str, Line], by_sku(lines_with()), leave),
+    "a new optional field in a union": (list[Line | Discount], reasons, leave),
 }
 UNDECLARED = {
     "sorted": (list[Line], lines_with(bin=7), list.reverse, True),
@@ -143,3 +148,10 @@ def test_ten_times_the_lines_cost_ten_times_the_calls(annotation, make, change, 
     many, lines = calls_for(2000, annotation, make, change)
     assert many < 11 * few
     assert str(lines).count("'bin") == (len(lines) if is_kept else 0)
+
+
+def test_untouched_lines_with_undeclared_fields_cost_a_few_calls_each():
+    few, _ = calls_for(200, list[Line], lines_with(note=None, bin=7), append)
+    many, lines = calls_for(2000, list[Line], lines_with(note=None, bin=7), append)
+    assert many - few < 10 * 1800
+    assert [line.get("bin") for line in lines] == [7] * 2000 + [None]
