@@ -49,7 +49,8 @@ class ModelClass:
     """For a name at which an `AliasPath` begins, the keys or indexes inside it that the class reads whole."""
     extra: str | None
     """Pydantic's setting for undeclared fields."""
-    has_validators: bool
+    converts_members: bool
+    """Whether the class can read a nested value in another way than that value's own class would."""
     converts_input: bool
     """Whether undeclared fields can affect what the class reads, through a validator or an `AliasPath`."""
 
@@ -76,6 +77,11 @@ class ModelClass:
             ):
                 del undeclared[name]
         return undeclared
+
+    def declared(self, stored: Body) -> dict[str, Any]:
+        """Return the stored values of the declared fields, by the names under which they are written."""
+        names = ((field.name, field.name_in(stored)) for field in self.fields)
+        return {name: stored[stored_name] for name, stored_name in names if stored_name is not None}
 
     def lacks_required_field(self, stored: Body) -> bool:
         return any(field.is_required and field.name_in(stored) is None for field in self.fields)
@@ -165,7 +171,7 @@ def _describe(kind: Any) -> ModelClass:
         names=frozenset(names),
         alias_paths=alias_paths,
         extra=config.get("extra"),
-        has_validators=bool(of_model or of_fields or any(map(_is_validator, annotations))),
+        converts_members=bool(of_model or of_fields or any(map(_converts, annotations))),
         converts_input=bool(alias_paths) or any(validator.info.mode != "after" for validator in of_model),
     )
 
@@ -219,6 +225,8 @@ def _default(constant: object, factory: Any, hint: object) -> Callable[[], objec
     return factory if is_repeatable and callable(factory) else None
 
 
-def _is_validator(annotation: object) -> bool:
-    """Recognise the `BeforeValidator` and its relatives in an `Annotated` type."""
+def _converts(annotation: object) -> bool:
+    """Recognise `BeforeValidator` and its relatives, and a plain dataclass, whose fields the outer model converts."""
+    if isinstance(annotation, type):
+        return is_dataclass(annotation) and not hasattr(annotation, "__pydantic_validator__")
     return hasattr(annotation, "__get_pydantic_core_schema__") and "func" in dir(annotation)

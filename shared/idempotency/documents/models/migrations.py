@@ -24,7 +24,7 @@ _PROBE = "Undeclared_probeField"
 
 def migrated(model_class: ModelClass, stored: Body) -> Body:
     """Return a stored value as the class's validators pass it on, with its undeclared fields."""
-    if not model_class.has_validators or (passed := _passed_on(model_class, stored)) is None:
+    if not model_class.converts_members or (passed := _passed_on(model_class, stored)) is None:
         return stored
 
     removed_from = {path[:-1] for path in _paths(stored) - _paths(passed)}
@@ -46,7 +46,8 @@ def migrated(model_class: ModelClass, stored: Body) -> Body:
 
 def reads_alike(model_class: ModelClass, written: Body, merged: Body) -> bool:
     """Return whether the class makes the same of its JSON with and without the fields that `merged` adds."""
-    expected, repeated, actual = (_read(model_class, body) for body in (written, written, merged))
+    models = [model_class.parse(body) for body in (written, written, merged)]
+    expected, repeated, actual = (_json_of(model, with_defaults=True) for model in models)
     if expected is None or repeated is None or actual is None:
         return False
 
@@ -54,16 +55,14 @@ def reads_alike(model_class: ModelClass, written: Body, merged: Body) -> bool:
     return all(actual.get(name) == value for name, value in expected.items() if repeated.get(name) == value)
 
 
-def _read(model_class: ModelClass, body: Body) -> Body | None:
-    model = model_class.parse(body)
-    return None if model is None else _given_fields(model)
-
-
 def _passed_on(model_class: ModelClass, stored: Body) -> Body | None:
     """Return the JSON of a parsed value with the undeclared fields at every depth, or None if that is unknown."""
     model = model_class.parse(stored, extra="allow")  # This fails before pydantic 2.12.
-    if model is None or (passed := _given_fields(model)) is None:
+    if (passed := _json_of(model, with_defaults=False)) is None:
         return None
+
+    # A dataclass does not record which of its fields are defaults, but a generated one differs at the next read.
+    _remove_differences(passed, _json_of(model_class.parse(stored, extra="allow"), with_defaults=False))
 
     extras = {name: _add_extras(member, passed.get(name)) for name, member in members_of(model, passed).items()}
     names = {name for added in extras.values() for name, _ in added}
@@ -74,15 +73,32 @@ def _passed_on(model_class: ModelClass, stored: Body) -> Body | None:
     return _extras_of(model) | passed
 
 
-def _given_fields(model: Any) -> dict[str, Any] | None:
-    """Return a model's JSON without the defaults that it has filled in, or None if it writes no object."""
+def _json_of(model: Any, *, with_defaults: bool) -> dict[str, Any] | None:
+    """Return a model's JSON, or None if there is no model or it writes no object."""
+    if model is None:
+        return None
     try:
         written = model.__pydantic_serializer__.to_python(
-            model, mode="json", by_alias=True, exclude_unset=True, warnings=False
+            model, mode="json", by_alias=True, exclude_unset=not with_defaults, warnings=False
         )
     except Exception:  # noqa: BLE001 - the app's serializers can raise anything for a value that it never writes
         return None
     return written if isinstance(written, dict) else None
+
+
+def _remove_differences(value: object, other: object) -> None:
+    """Remove each plain field of a JSON value that is different in another one."""
+    if value == other:
+        return
+    if isinstance(value, list) and isinstance(other, list):
+        for item, other_item in zip(value, other, strict=False):
+            _remove_differences(item, other_item)
+    elif isinstance(value, dict) and isinstance(other, dict):
+        for name, member in list(value.items()):
+            if isinstance(member, dict | list):
+                _remove_differences(member, other.get(name))
+            elif member != other.get(name):
+                del value[name]
 
 
 def _add_extras(value: Any, written: Any) -> set[tuple[str, str]]:

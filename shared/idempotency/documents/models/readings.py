@@ -192,15 +192,18 @@ class Reading:
         """The stored fields after the class's validators have migrated them."""
         return migrated(self.model_class, self._stored)
 
+    @property
+    def own_fields(self) -> Body:
+        """Like `fields`, but nested values may be as they are stored, which saves parsing them."""
+        return self.fields if self.model_class.converts_input else self._stored
+
     @cached_property
     def undeclared(self) -> dict[str, Any]:
         """The undeclared fields of a nested value. A model with `extra="allow"` holds all that it should."""
-        return {} if self.model_class.extra == "allow" else self.model_class.undeclared(self.fields)
+        return {} if self.model_class.extra == "allow" else self.model_class.undeclared(self.own_fields)
 
     def members(self) -> dict[str, Any]:
-        """Return the stored values of the declared fields, by the names under which they are written."""
-        names = ((field.name, field.name_in(self.fields)) for field in self.model_class.fields)
-        return {name: self.fields[stored_name] for name, stored_name in names if stored_name is not None}
+        return self.model_class.declared(self.fields)
 
     @cached_property
     def is_known_as_another_class(self) -> bool:
@@ -228,7 +231,7 @@ class Reading:
             return _Fit.NONE, 0
         else:
             fit = _Fit.NAMES_ONLY if self.model_class.is_pydantic else _Fit.VALID
-        return fit, len(self.fields.keys() & self.model_class.names)
+        return fit, len(self.own_fields.keys() & self.model_class.names)
 
     @cached_property
     def as_written(self) -> Any:
@@ -260,4 +263,4 @@ class Reading:
 
     @property
     def _shares_fields(self) -> bool:
-        return not self.model_class.names.isdisjoint(self.fields)
+        return not self.model_class.names.isdisjoint(self.own_fields)

@@ -2,10 +2,11 @@
 
 import sys
 from dataclasses import dataclass
+from typing import Annotated
 from uuid import UUID, uuid4
 
 import pytest
-from pydantic import BaseModel, Field, TypeAdapter, create_model, model_validator
+from pydantic import AfterValidator, BaseModel, Field, TypeAdapter, create_model, model_validator
 
 from shared.idempotency.documents.undeclared_fields import with_undeclared_fields
 from shared.idempotency.storage.serialization import to_json
@@ -148,6 +149,13 @@ def test_ten_times_the_lines_cost_ten_times_the_calls(annotation, make, change, 
     many, lines = calls_for(2000, annotation, make, change)
     assert many < 11 * few
     assert str(lines).count("'bin") == (len(lines) if is_kept else 0)
+
+
+def test_a_validator_that_checks_the_lines_costs_no_calls():
+    checked = Annotated[list[Line], AfterValidator(lambda lines: lines)]
+    few, _ = calls_for(200, checked, lines_with(), leave)
+    many, _ = calls_for(2000, checked, lines_with(), leave)
+    assert many < few + 100
 
 
 def test_untouched_lines_with_undeclared_fields_cost_a_few_calls_each():

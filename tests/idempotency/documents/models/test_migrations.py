@@ -83,6 +83,19 @@ def test_a_validator_that_selects_its_fields_deletes_no_others():
     assert read_and_written(model, OLD) == OLD | NEW
 
 
+def test_a_validator_that_selects_its_fields_can_leave_out_a_default():
+    class Noted(validated_by(lambda stored: {"email": stored["mail"]} if "mail" in stored else stored)):
+        note: str | None = None
+
+    assert read_and_written(Noted, OLD) == OLD | NEW | {"note": None}
+
+
+def test_a_nested_validator_that_selects_its_fields_is_named_in_the_refusal():
+    selecting = validated_by(lambda stored: {"email": stored.get("email") or stored["mail"]})
+    with pytest.raises(LikelyMistake, match="remove each field that it migrates"):
+        rewritten(selecting, {"mail": "a"}, lambda part: setattr(part, "email", "b"))
+
+
 def test_a_validator_that_converts_every_name_renames_no_undeclared_field():
     model = validated_by(lambda stored: {name.lower(): value for name, value in stored.items()})
     assert read_and_written(model, {"email": "a", "doorCode": "1234"}) == {"email": "a", "doorCode": "1234"}

@@ -156,6 +156,10 @@ def test_a_dataclass_is_read_with_the_aliases_of_its_outer_model():
     assert merged(House.model_validate(stored), stored) == {"frontDoor": {"doorNumber": 7, "isLocked": False} | CODE}
 
 
+def test_a_dataclass_is_read_with_the_conversions_of_its_outer_model():
+    assert rewritten(Door, {"door_number": "7"} | CODE) == {"door_number": 7, "is_locked": False} | CODE
+
+
 def test_a_renamed_field_takes_its_undeclared_fields_along():
     trip = create_model("Trip", stop=(Annotated[Stop, Field(validation_alias=AliasChoices("stop", "halt"))], ...))
     stored = {"halt": {"city": "Ghent", "bay": 1}}
