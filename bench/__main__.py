@@ -19,6 +19,7 @@ MEASUREMENTS = {
     "once": "--messages 30 --rounds 7",
     "messages": "--messages 60 --rounds 15",
     "hub": "--batches 2 --rounds 7",
+    "documents": "--rounds 7",
     "deployed": "--messages 100 --batches 10 --rounds 3",
     "traffic": "--messages 300 --rounds 2",
     "isolation": "",
