@@ -1,11 +1,13 @@
 """Copies a document for the handler that reads it, and from the handler that writes it."""
 
 from collections.abc import Callable
+from gc import is_tracked
 from typing import Any
 
 from ..errors import Unstorable
 from ..markers.marker import FIELD
-from ..storage.serialization import to_json
+from ..storage.flattening import are_many_dicts
+from ..storage.serialization import SCALARS, to_json
 from ..storage.store import TTL, Body
 from .ids import document_id
 
@@ -26,7 +28,28 @@ def body_of(document: object, check_model: Callable[[object], None] | None) -> t
 
 def handlers_copy(body: Body) -> dict[str, Any]:
     """The handler's own deep copy of a document."""
-    return _with_ttl_tied_to_id({name: to_json(value) for name, value in body.items() if name != FIELD})
+    return _with_ttl_tied_to_id(_copy_of_json({name: value for name, value in body.items() if name != FIELD}))
+
+
+def _copy_of_json(value: Any) -> Any:
+    """Like `to_json`, but faster for a value that has been converted before.
+
+    The garbage collector tracks every dict that holds a list or a dict, so an untracked one needs only a shallow copy.
+    Python 3.14 tracks all dicts, which makes this slower, and no less correct.
+    """
+    if type(value) is dict:
+        copy = value.copy()
+        if is_tracked(value):
+            for name, item in value.items():
+                if type(item) not in SCALARS:
+                    copy[name] = _copy_of_json(item)
+        return copy
+
+    if type(value) is not list:
+        return to_json(value)
+    if are_many_dicts(value) and not any(map(is_tracked, value)):
+        return list(map(dict.copy, value))
+    return [item if type(item) in SCALARS else _copy_of_json(item) for item in value]
 
 
 # Keeps a document's `ttl` from spreading to a copy with another id, such as an order that is made from a cart.

@@ -1,0 +1,29 @@
+"""Counts function calls, which show how work grows without depending on the machine's speed."""
+
+import sys
+from collections import Counter
+from contextlib import contextmanager
+
+
+@contextmanager
+def counted_calls():
+    """Yield a counter, in which "call" counts the block's calls of Python functions, and "c_call" those of C."""
+    events = Counter()
+
+    def count(frame, event, argument):
+        events[event] += 1
+
+    outer = sys.getprofile()
+    sys.setprofile(count)
+    try:
+        yield events
+    finally:
+        sys.setprofile(outer)
+
+
+def python_calls(function, *arguments):
+    """Count the Python calls of the function's second run. Its first run fills the caches."""
+    function(*arguments)
+    with counted_calls() as events:
+        function(*arguments)
+    return events["call"]
