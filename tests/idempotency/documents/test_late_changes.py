@@ -2,12 +2,13 @@
 
 import asyncio
 import math
-import sys
-from contextlib import suppress
+from collections import OrderedDict
+from contextlib import nullcontext, suppress
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from functools import cached_property
 from secrets import token_hex
+from typing import Any
 from unittest.mock import patch
 
 import pytest
@@ -16,6 +17,7 @@ from pydantic import BaseModel, ConfigDict, Field, computed_field, field_seriali
 from shared.idempotency import Effect, LikelyMistake, OutboxMessage, Processed, Reason
 from shared.idempotency.documents import staging
 from shared.idempotency.documents.late_changes import StagedObjects
+from tests.support.calls import counted_calls, python_calls
 
 from .handlers import both_kinds, harness_for, send, stored
 
@@ -319,14 +321,9 @@ async def calls_for_a_message(steps):
     harness = harness_for(steps)
     await send(harness)
 
-    events = []
-    outer = sys.getprofile()
-    sys.setprofile(lambda frame, event, argument: events.append(event))
-    try:
+    with counted_calls() as events:
         await send(harness, "b")
-    finally:
-        sys.setprofile(outer)
-    return events.count("call") + events.count("c_call")
+    return events["call"] + events["c_call"]
 
 
 class Unwatched:
@@ -474,3 +471,150 @@ def test_a_value_that_has_only_moved_is_a_change(change):
     change(*lines)
     with pytest.raises(LikelyMistake, match=LATE_CHANGE):
         objects.check_saved()
+
+
+# Documents with many objects, which are examined together
+
+LINES = 20
+
+
+def ledger(id="ledger", lines=LINES):
+    return {"id": id, "lines": [{"sku": f"sku-{number}", "quantity": 1, "paid": True} for number in range(lines)]}
+
+
+def swap_names(line):
+    """Leave the values in their order, so that the line stays equal: 1 == True."""
+    line["paid"], line["quantity"] = line.pop("quantity"), line.pop("paid")
+
+
+LATE_IN_A_LIST = {
+    "a changed value": lambda lines: lines[7].update(quantity=2),
+    "True for 1": lambda lines: lines[7].update(quantity=True),
+    "1 for True": lambda lines: lines[7].update(paid=1),
+    "swapped names": lambda lines: swap_names(lines[7]),
+    "a new last field": lambda lines: lines[-1].update(note=None),
+    "a removed last field": lambda lines: lines[-1].pop("paid"),
+    "a removed last line": list.pop,
+    "an emptied list": list.clear,
+    "another order": list.reverse,
+    "an equal line in place of the written one": lambda lines: lines.append(dict(lines.pop())),
+}
+
+
+@pytest.mark.parametrize("change", LATE_IN_A_LIST.values(), ids=LATE_IN_A_LIST)
+async def test_a_late_change_in_a_long_list_fails_the_message(change):
+    async def steps(work):
+        document = await work.get("ledger")
+        work.replace(document)
+        change(document["lines"])
+
+    harness = harness_for(steps)
+    await harness.seed("accounts", "a", ledger())
+    with pytest.raises(LikelyMistake, match=LATE_CHANGE):
+        await send(harness)
+
+
+@pytest.mark.parametrize("new_card", CARDS)
+@pytest.mark.parametrize("change", CHANGES.values(), ids=CHANGES)
+def test_a_late_change_to_one_of_many_objects_is_found(new_card, change):
+    cards = [new_card() for _ in range(LINES)]
+    objects = StagedObjects()
+    objects.record_write("wallet", {"id": "wallet", "cards": [OpenCard(email=None), *cards]})
+    objects.check_saved()
+
+    change(cards[7])
+    with pytest.raises(LikelyMistake, match=LATE_CHANGE):
+        objects.check_saved()
+
+
+class Stamps(list):
+    pass
+
+
+@dataclass
+class TrackedCard(PlainCard):
+    parcel: str = "unknown"
+
+
+@pytest.mark.parametrize(
+    ("new_part", "change"),
+    [
+        (lambda: [[1, 2], [3]], lambda rows: rows[1].insert(0, rows[0].pop())),
+        (lambda: OrderedDict(cents=1), lambda totals: totals.update(cents=2)),
+        (Stamps, lambda stamps: stamps.append(1)),
+        (set, lambda tags: tags.add("gold")),
+        (PlainCard, lambda card: setattr(card, "__class__", TrackedCard)),
+    ],
+    ids=["an item moved to the next list", "a kind of dict", "a kind of list", "a set", "a class with another field"],
+)
+def test_a_late_change_to_any_kind_of_part_is_found(new_part, change):
+    part = new_part()
+    objects = StagedObjects()
+    objects.record_write("order", {"id": "order", "part": part})
+
+    change(part)
+    with pytest.raises(LikelyMistake, match=LATE_CHANGE):
+        objects.check_saved()
+
+
+@pytest.mark.parametrize("is_written_again", [True, False])
+async def test_a_change_to_a_line_that_two_documents_share_needs_a_later_write(is_written_again):
+    async def steps(work):
+        document = await work.get("ledger")
+        summary = {"id": "summary", "line": document["lines"][7]}
+        work.create(summary)
+        work.replace(document)
+
+        summary["line"]["quantity"] = 2
+        if is_written_again:
+            work.replace(summary)
+
+    harness = harness_for(steps)
+    await harness.seed("accounts", "a", ledger())
+    with nullcontext() if is_written_again else pytest.raises(LikelyMistake, match=LATE_CHANGE):
+        await send(harness)
+    assert ("summary" in await stored(harness)) == is_written_again
+
+
+async def test_a_long_buffer_can_be_emptied_after_each_write():
+    def steps(work):
+        buffer = []
+        for page in ("first", "second"):
+            buffer += ledger()["lines"]
+            work.create({"id": page, "lines": buffer})
+            buffer.clear()
+
+    harness = harness_for(steps)
+    await send(harness)
+    assert await stored(harness) == {page: ledger(page) for page in ("first", "second")}
+
+
+class Graph(BaseModel):
+    id: str = "graph"
+    node: Any
+
+    @field_serializer("node")
+    def as_name(self, node):
+        return node["name"]
+
+
+def test_a_field_that_contains_itself_is_read_once():
+    node = {"name": "start"}
+    node["next"] = node
+    plain = Graph(node={"name": "start", "next": {"name": "end"}})
+
+    def write(graph):
+        StagedObjects().record_write("graph", graph)
+
+    assert python_calls(write, Graph(node=node)) <= python_calls(write, plain)
+
+
+@pytest.mark.parametrize("new_line", [lambda: {"sku": "a", "tags": ["new"]}, Card, PlainCard])
+def test_the_check_makes_no_python_call_for_each_line(new_line):
+    def write_and_check(lines):
+        objects = StagedObjects()
+        objects.record_write("order", {"id": "order", "lines": lines})
+        objects.check_saved()
+
+    few, many = ([new_line() for _ in range(count)] for count in (LINES, 10 * LINES))
+    assert python_calls(write_and_check, many) == python_calls(write_and_check, few)
