@@ -2,6 +2,8 @@
 
 import gc
 import json
+import weakref
+from dataclasses import dataclass
 from datetime import date
 from decimal import Decimal
 from types import MappingProxyType
@@ -10,7 +12,9 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from shared.idempotency import UnitOfWork
 from shared.idempotency.documents.copies import body_of, handlers_copy
+from shared.stores.memory import MemoryStore
 from tests.support.calls import python_calls
 from tests.support.json_values import json_values
 
@@ -67,3 +71,20 @@ def test_a_write_makes_no_python_call_for_each_line():
 @pytest.mark.skipif(gc.is_tracked({"quantity": 1}), reason="This Python's garbage collector tracks every dict.")
 def test_a_read_makes_no_python_call_for_each_line():
     assert python_calls(handlers_copy, ledger(200)) == python_calls(handlers_copy, ledger(20))
+
+
+@dataclass
+class Note:
+    id: str = "note"
+
+
+def test_a_run_that_has_ended_keeps_none_of_the_handlers_objects():
+    work = UnitOfWork(MemoryStore("account"), "a")
+    note = Note()
+    work.create(note)
+    reference = weakref.ref(note)
+    del note
+
+    work.close()
+
+    assert reference() is None
