@@ -77,7 +77,8 @@ def _estimate(values: Any, levels: int) -> int:
             _check_number(value, ())
 
     # `join` refuses a name that is not a string, and `encode` refuses invalid Unicode.
-    return size + _LONGEST_CHARACTER * len("".join(texts).encode())
+    text = "".join(texts)
+    return size + _LONGEST_CHARACTER * len(text if text.isascii() else text.encode())
 
 
 def _explain(value: object, levels: int, place: _Path) -> None:

@@ -28,7 +28,9 @@ def body_of(document: object, check_model: Callable[[object], None] | None) -> t
 
 def handlers_copy(body: Body) -> dict[str, Any]:
     """The handler's own deep copy of a document."""
-    return _with_ttl_tied_to_id(_copy_of_json({name: value for name, value in body.items() if name != FIELD}))
+    fields = dict(body)
+    fields.pop(FIELD, None)
+    return _with_ttl_tied_to_id(_copy_of_json(fields))
 
 
 def _copy_of_json(value: Any) -> Any:

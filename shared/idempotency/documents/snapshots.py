@@ -6,14 +6,14 @@ together, into flat lists. Their fields are separated again only if something ha
 No value of the app is compared or converted here.
 """
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from dataclasses import fields, is_dataclass
 from functools import lru_cache, partial
 from itertools import batched, islice
 from operator import attrgetter, is_
 from typing import Any
 
-from ..storage.flattening import items_of, values_of
+from ..storage.flattening import items_of
 from ..storage.serialization import SCALARS
 
 _MAX_LEVELS = 128
@@ -26,8 +26,8 @@ type Fields = dict[Any, Any]
 type _Contents = tuple[list[int], list[Any] | None, list[Any]]
 """The size of each object, and the names and values of all of them, in order. The items of arrays have no names."""
 type _Reader = Callable[[list[Any]], _Contents]
-type _Group = tuple[type, list[Any], _Contents]
-"""A type, some objects of that type, and their contents."""
+type _Group = tuple[type, list[Any], _Reader, _Contents]
+"""A type, some objects of that type, their reader, and what it returned at the write."""
 
 
 class Snapshot:
@@ -47,27 +47,24 @@ class Snapshot:
             # `to_json` has followed every dict and list to its end. But a model's serializer can leave out a field.
             may_contain_itself = may_contain_itself or not level.keys() <= _JSON_CONTAINERS
 
-            values: list[Any] = []
-            for kind, objects in level.items():
-                values += self._record(kind, _unseen(objects, seen) if may_contain_itself else objects)
+            parts: list[Any] = []
+            for kind, found in level.items():
+                if objects := _unseen(found, seen) if may_contain_itself else found:
+                    read = _reader_for(kind) or _read_nothing
+                    _, _, values = contents = read(objects)
+                    self._groups.append((kind, objects, read, contents))
+                    parts += values
 
-            level = _objects_by_type(values)
+            level = _objects_by_type(parts)
             if not level:
                 break
 
-    def _record(self, kind: type, objects: list[Any]) -> list[Any]:
-        """Keep the contents of these objects, and return their values."""
-        _, _, values = contents = _read(kind, objects)
-        if objects:
-            self._groups.append((kind, objects, contents))
-        return values
-
     def is_untouched(self) -> bool:
         """Whether every field still holds the very object that it held at the write."""
-        for kind, objects, (sizes, names, values) in self._groups:
+        for kind, objects, read, (sizes, names, values) in self._groups:
             if {*map(type, objects)} != {kind}:
                 return False
-            sizes_now, names_now, values_now = _read(kind, objects)
+            sizes_now, names_now, values_now = read(objects)
             if sizes_now != sizes or names_now != names or not all(map(is_, values_now, values)):
                 return False
         return True
@@ -75,28 +72,40 @@ class Snapshot:
     def written(self) -> dict[int, Fields]:
         """Return the fields that each object had at the write, by its `id()`."""
         written: dict[int, Fields] = {}
-        for _, objects, contents in self._groups:
+        for _, objects, _, contents in self._groups:
             written.update(zip(map(id, objects), _separated(contents), strict=True))
         return written
 
 
 def fields_of(value: object) -> Fields:
     """Return the fields that an object has now, in the form of `Snapshot.written`."""
-    [found] = _separated(_read(type(value), [value]))
+    read = _reader_for(type(value)) or _read_nothing
+    [found] = _separated(read([value]))
     return found
 
 
 def _objects_by_type(values: list[Any]) -> dict[type, list[Any]]:
     """Group the values that have fields or items."""
-    kinds = filter(_reader_for, {*map(type, values)} - SCALARS)
-    return {kind: [value for value in values if type(value) is kind] for kind in kinds}
+    groups: dict[type, list[Any]] = {}
+    for value in values:
+        kind = type(value)
+        if kind in SCALARS:
+            continue
+        if kind in groups:
+            groups[kind].append(value)
+        elif _reader_for(kind):
+            groups[kind] = [value]
+    return groups
 
 
 def _unseen(objects: list[Any], seen: set[int]) -> list[Any]:
     """Return each object once, unless its `id()` is in `seen`. Add those ids to `seen`."""
-    unseen = {key: value for value in objects if (key := id(value)) not in seen}
-    seen.update(unseen)
-    return [*unseen.values()]
+    unseen = []
+    for value in objects:
+        if (key := id(value)) not in seen:
+            seen.add(key)
+            unseen.append(value)
+    return unseen
 
 
 def _separated(contents: _Contents) -> Iterator[Fields]:
@@ -107,11 +116,6 @@ def _separated(contents: _Contents) -> Iterator[Fields]:
 
     pairs = zip(names, values, strict=True)
     return (dict(islice(pairs, size)) for size in sizes)
-
-
-def _read(kind: type, objects: list[Any]) -> _Contents:
-    reader = _reader_for(kind)
-    return reader(objects) if reader else ([0] * len(objects), [], [])
 
 
 def _new_reader(kind: type) -> _Reader | None:
@@ -136,8 +140,19 @@ def _new_reader(kind: type) -> _Reader | None:
 _reader_for: Callable[[type], _Reader | None] = lru_cache(maxsize=256)(_new_reader)
 
 
+def _read_nothing(objects: list[Any]) -> _Contents:
+    return [0] * len(objects), [], []
+
+
 def _read_dicts(dicts: list[Any]) -> _Contents:
-    return [*map(len, dicts)], items_of(dicts), values_of(dicts)
+    sizes: list[int] = []
+    names: list[Any] = []
+    values: list[Any] = []
+    for mapping in dicts:
+        sizes.append(len(mapping))
+        names += mapping
+        values += mapping.values()
+    return sizes, names, values
 
 
 def _read_arrays(arrays: list[Any]) -> _Contents:
@@ -157,10 +172,22 @@ def _read_models(names: list[str], models: list[Any]) -> _Contents:
     if not any(extras):
         return [len(names)] * len(models), names * len(models), values
 
-    declared = (dict(zip(names, row, strict=True)) for row in batched(values, len(names)))
-    return _read_dicts(
-        [own | extra if type(extra) is dict else own for own, extra in zip(declared, extras, strict=True)]
-    )
+    return _with_extras(names, batched(values, len(names)), extras)
+
+
+def _with_extras(declared: list[str], rows: Iterable[tuple[Any, ...]], extras: list[Any]) -> _Contents:
+    """Let each model's undeclared fields follow its declared ones, whose values are in `rows`."""
+    sizes: list[int] = []
+    names: list[Any] = []
+    values: list[Any] = []
+    for row, extra in zip(rows, extras, strict=True):
+        undeclared = extra if type(extra) is dict else {}
+        sizes.append(len(row) + len(undeclared))
+        names += declared
+        names += undeclared
+        values += row
+        values += undeclared.values()
+    return sizes, names, values
 
 
 def _field_of(model: object, name: str) -> object:
