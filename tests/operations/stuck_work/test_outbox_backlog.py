@@ -146,11 +146,23 @@ async def test_a_message_that_was_too_large_is_sent_by_its_name(hotel):
 async def test_a_parked_message_of_an_ordered_destination_was_given_up(hotel):
     """Version 0.10.0 kept only the broker's refusal, and the relay parks nothing for such a destination."""
     outlets = hotel.services.runtime.relays["rooms"].outlets
-    ordered = replace(outlets["mail"].destination, when_refused=WhenRefused.KEY_WAITS)
+    ordered = replace(outlets["mail"].destination, when_refused=WhenRefused.KEY_WAITS, follows_sessions=False)
     outlets["mail"] = replace(outlets["mail"], destination=ordered)
     await park(hotel, 2)
 
     assert outbox_backlog.sendable(hotel.services, await outbox.parked(hotel.services)) == ([], {"given up": 2})
+
+
+@pytest.mark.parametrize(("requires_session", "skipped"), [(False, {}), (True, {"given up": 2})])
+async def test_a_topic_that_used_to_park_by_default_has_its_parked_messages_sent(hotel, requires_session, skipped):
+    """Up to version 0.15.0, the relay parked a topic's messages unless all its subscriptions had sessions."""
+    outlets = hotel.services.runtime.relays["rooms"].outlets
+    by_default = {"when_refused": WhenRefused.KEY_WAITS, "follows_sessions": True, "requires_session": requires_session}
+    outlets["mail"] = replace(outlets["mail"], destination=replace(outlets["mail"].destination, **by_default))
+    await park(hotel, 2)
+
+    sendable, counts = outbox_backlog.sendable(hotel.services, await outbox.parked(hotel.services))
+    assert (len(sendable), counts) == (0 if skipped else 2, skipped)
 
 
 @pytest.mark.usefixtures("small_limits")
