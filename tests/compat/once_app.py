@@ -140,6 +140,13 @@ class OnceApp:
         response = await self.upload(request)
         return response.status_code, response.get_body()
 
+    async def request_as(self, user, id="signed-in"):
+        """Send a signed-in user's request, and return the response's status and body."""
+        headers = {"x-ms-client-principal-id": user}
+        request = func.HttpRequest("POST", "/", params={"id": id}, headers=headers, body=b"")
+        response = await self.respond(request)
+        return response.status_code, response.get_body()
+
     async def send_typed(self, settings, message_type):
         delivery = lib.Delivery(
             source="typed", message_id="old", body=b'{"id": "typed"}', properties={"type": message_type}

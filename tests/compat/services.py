@@ -22,6 +22,9 @@ _MORE_CONTAINERS = {
     "rooms": {"partitionKeyPath": "/hotelId:number"},
     "users": {"partitionKeyPath": "/tenant,/user"},
     "parcels": {"partitionKeyPath": "/parcel", "indexedPaths": ["/unsent/?"]},
+    "gym": {"partitionKeyPath": "/memberId"},
+    "wards": {"partitionKeyPath": "/wardId", "indexedPaths": ["/unsent/?"]},
+    "beds": {"partitionKeyPath": "/wardId"},
 }
 
 
@@ -29,7 +32,7 @@ _MORE_CONTAINERS = {
 async def running(topology_text, folder):
     """Start local Cosmos DB and Azurite without data, and yield the app settings that connect to them.
 
-    The containers in `topology_text` are created, plus those that decorated.py and waiting_app.py need.
+    The containers in `topology_text` are created, plus those that the test apps in this folder need.
     """
     content, topology = json.loads(topology_text), folder / "services.json"
     topology.write_text(json.dumps(content | {"containers": content["containers"] | _MORE_CONTAINERS}))
