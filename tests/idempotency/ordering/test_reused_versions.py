@@ -50,7 +50,9 @@ COUNTER_CASES = {
     "a copy of a strict version 0": (STRICT, [event(0), event(0)], Stale),
     "an older version of another type": (PLAIN, [event(1), event(2), event(1, "Confirmed")], Stale),
     "an overtaken strict copy": (STRICT, [event(1), event(2, "Confirmed"), event(3), event(2, "Confirmed")], Stale),
-    "a strict copy from long ago": (STRICT, [*series(1, 40), event(2)], Stale),
+    "a strict copy that 31 versions have overtaken": (STRICT, [*series(1, 40), event(9)], Stale),
+    "a strict copy that 32 versions have overtaken": (STRICT, [*series(1, 40), event(8)], Reason.REFUSED),
+    "an older version from long ago": (PLAIN, [*series(1, 40), event(2)], Stale),
     "another tenant's order": (STRICT, [event(1), event(1, "Confirmed", tenant="globex"), event(1)], Stale),
 }
 

@@ -8,7 +8,7 @@ from shared.idempotency import Reason, Rejected, Stale
 from ..generated.oracle import Violation
 
 REMEMBERED_VERSIONS = 32
-"""The manual says that a reused strict version is noticed only among this many."""
+"""The manual says that a strict version is compared only with this many."""
 
 
 class Oracle:
@@ -26,6 +26,8 @@ class Oracle:
 
         if isinstance(outcome, Stale):
             reason = self._why_stale(change)
+        elif isinstance(outcome, Rejected) and not outcome.leaves_gap:
+            reason = self._why_too_old(change)
         elif isinstance(outcome, Rejected):
             reason = self._why_rejected(change, outcome.reason)
             self._rejected_entities.add(change.entity)
@@ -43,11 +45,12 @@ class Oracle:
 
         if change in applied:
             return "copy"
-        if newer and self._scenario.mode != "strict":
-            return "higher version"
-        if not self._twin_of(change):
-            return None
-        return len(newer) >= REMEMBERED_VERSIONS and "tie beyond the limit"
+        return bool(newer) and self._scenario.mode != "strict" and "higher version"
+
+    def _why_too_old(self, change):
+        newer = [other for other in self.applied[change.entity] if other.version > change.version]
+        is_beyond_limit = self._twin_of(change) and len(newer) >= REMEMBERED_VERSIONS
+        return self._scenario.mode == "strict" and is_beyond_limit and "too old"
 
     def _why_rejected(self, change, reason):
         scenario = self._scenario
