@@ -11,6 +11,7 @@ from ..environment.app_code import AppCode
 from ..environment.services import Services
 from ..errors import InvalidRequest, ServiceUnavailable
 from .batches import in_batches, remove_each
+from .causes import is_too_old_to_compare
 from .identification import deliveries_of, terms_of
 from .model import DISCARDED, FailedMessage, FailedMessages, OpenMessage, Selection, snapshot
 from .other_readers import may_belong_to_others
@@ -98,7 +99,7 @@ def _discarded(message: FailedMessage, processed: Collection[str]) -> Result:
     remarks = []
     if message.name in processed:
         remarks.append("It has already been processed, and discarding does not undo that.")
-    elif message.session_entries:
+    elif message.session_entries and not is_too_old_to_compare(message.reason, message.description):
         remarks.append("A blocked session keeps waiting for it, and processes any other copy of it.")
     return Result(message.name, Disposition.DISCARDED, " ".join([*remarks, _KEPT]), remarks=remarks)
 
