@@ -91,3 +91,14 @@ def test_150_strict_versions_flow_about_as_fast_as_in_a_session(instances, reque
 
     assert world.seconds <= 1.5 * serial.seconds
     assert world.requests <= requests_of_0_10
+
+
+@pytest.mark.parametrize("trigger", ["queue", "sessions", "hub"])
+def test_a_tie_beyond_the_counters_digests_is_rejected_and_the_next_version_is_applied(trigger):
+    """Few random scenarios put a tie this far behind its twin."""
+    *earlier, last = IMPORT.changes[:41]
+    changes = [*earlier, earlier[0]._replace(content="second"), last]
+    world = ran(replace(IMPORT, trigger=trigger, changes=changes, oddities={"tie"}, interval=2))
+
+    assert "too old" in world.reached
+    assert world.reached.isdisjoint({"blocked", "gap"})
