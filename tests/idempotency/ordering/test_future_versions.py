@@ -10,6 +10,7 @@ from shared.app import Adapters, IdempotentApp, Runtime
 from shared.idempotency import Delivery, Duplicate, Processed, Reason, Rejected, Stale, State, Versions
 from shared.idempotency.ordering.versions import FAR_FUTURE
 from shared.stores.memory import MemoryStore
+from shared.testing import Harness
 from tests.support.clock import ManualClock
 from tests.support.counter import kinds
 from tests.support.time_zones import INDIA, in_time_zone
@@ -173,3 +174,18 @@ async def test_the_errors_line_accepts_such_times_and_keeps_the_stored_version(t
     assert isinstance(await fleet.send("just older", NOW - microsecond), Stale)
     assert await fleet.send("just newer", NOW + microsecond) == Processed(None)
     assert await fleet.send("planned", NOW + YEAR) == Processed(None)
+
+
+async def test_a_client_is_told_about_its_clock_but_gets_no_code():
+    app = IdempotentApp(database="fleet")
+    vans = app.container("vans", partition_key="/depot")
+
+    @app.on_http("depots/{depot}/readings", container=vans, partition="depot", versions=Versions("at", entity="van"))
+    async def locate(reading: dict, work):
+        work.upsert({"id": reading["van"]})
+
+    reading = {"van": "v1", "at": NOW.isoformat()}
+    response = await Harness(app).request("POST", "depots/d1/readings", reading, idempotency_key="k")
+
+    assert response.status_code == 422
+    assert json.loads(response.body)["detail"] == f"{FAR_FUTURE} Correct the producer's clock."
