@@ -44,14 +44,14 @@ def first_violation():
     ("owner", "name", "bug", "violation"),
     [
         (versions, "_strict_fields", without_zero_unrecorded, "version=0"),
-        (versions, "_RECENT_STRICT_VERSIONS", 1, "is older than the stored version"),
+        (versions, "_RECENT_STRICT_VERSIONS", 1, "too old to compare"),
         (versions, "_is_same_message", lambda *_: False, "ended as Rejected"),
         (ConsumerConfig, "compared_type", lambda *_: None, "ended as Stale"),
         (StateRecord, "is_repeated_by", lambda *_: True, "is not newer than"),
         (Backoff, "delay_until_turn", lambda backoff, gap, _: backoff.next_delay(gap), "Strict versions in order took"),
     ],
     ids=[
-        "a late version 0 is dropped",
+        "a late version 0 is taken for an old one",
         "an overtaken tie is not noticed",
         "a copy is rejected",
         "the type is not compared",
