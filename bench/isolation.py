@@ -78,7 +78,7 @@ async def charge_fee(fee: dict[str, Any], work: UnitOfWork) -> None:
 class DistantStore:
     """Counts and delays the requests to a store."""
 
-    def __init__(self, store: MemoryStore, query_seconds: float) -> None:
+    def __init__(self, store: MemoryStore, query_seconds: float = _REQUEST_SECONDS) -> None:
         self.requests = 0
         self._store = store
         self._query_seconds = query_seconds
