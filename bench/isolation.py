@@ -24,8 +24,7 @@ from shared.idempotency import Create, Delivery, Effect, UnitOfWork
 from shared.stores.memory import MemoryStore
 from shared.testing.fakes.loop import Loop, VirtualClock
 
-from .measuring import MILLISECONDS, Phase, enqueued, received
-from .messages import InstantSettlement
+from .measuring import MILLISECONDS, InstantSettlement, Phase, enqueued, received
 
 type _Worker = dict[str, Callable[..., Any]]
 """The Azure function for each queue."""

@@ -204,3 +204,10 @@ def print_tables(variants: Sequence[Variant], results: Results) -> None:
             cells = " | ".join(f"{seconds * MILLISECONDS:.2f}" for seconds in times)
             lines.append(f"| {variant.name} | {cells} |")
         print(*lines, sep="\n", file=sys.stderr)
+
+
+class InstantSettlement:
+    """Completes a message without a request. Every implementation would pay the host for that alike."""
+
+    async def complete(self, lock_token: str) -> None:
+        pass

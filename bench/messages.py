@@ -46,7 +46,7 @@ from shared.stores.late import LateStore, SearchedStore
 from shared.stores.memory import MemoryStore
 from shared.telemetry import Telemetry
 
-from .measuring import Phase, Variant, enqueued, measure, received
+from .measuring import InstantSettlement, Phase, Variant, enqueued, measure, received
 from .profiling import print_profile
 
 DAY = RetentionWindow(86_400)
@@ -114,13 +114,6 @@ class Baseline:
         document = order_document(order) | {"orderId": order_id}
         await self.container.execute_item_batch([("create", (marker,)), ("create", (document,))], order_id)
         self.done.add(order_id)
-
-
-class InstantSettlement:
-    """Completes a message without a request. Every implementation would pay the host for that alike."""
-
-    async def complete(self, lock_token: str) -> None:
-        pass
 
 
 class Library:

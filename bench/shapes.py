@@ -32,12 +32,12 @@ from shared.idempotency import Delivery, UnitOfWork
 from shared.stores.cosmos import CosmosStore
 from shared.stores.cosmos_account import Account, open_client, open_container
 
-from .measuring import MILLISECONDS, Phase, Samples, enqueued, received
-from .messages import DAY, InstantSettlement
+from .measuring import MILLISECONDS, InstantSettlement, Phase, Samples, enqueued, received
 
 KEY = "orderId"
 """The partition key of the local container `orders`. Its value here is the message's customer."""
 _FIRST_TRY = SimpleNamespace(retry_context=SimpleNamespace(retry_count=0, max_retry_count=-1))
+_RETENTION = 86_400
 _CHANGED = "main"
 """The id of the document that `Changing` changes."""
 
@@ -213,7 +213,7 @@ def with_library(container: ContainerProxy, shape: Shape, consistency: str | Non
 async def by_hand(container: ContainerProxy, shape: Shape, arrivals: Sequence[Any]) -> None:
     async def commit(messages: Sequence[Message]) -> None:
         customer = messages[0].customer
-        markers = [_creation({"id": f"marker-{message.id}", "ttl": DAY.seconds}, customer) for message in messages]
+        markers = [_creation({"id": f"marker-{message.id}", "ttl": _RETENTION}, customer) for message in messages]
         await container.execute_item_batch(markers + await shape.writes_by_hand(container, messages), customer)
 
     parsed = [shape.message_type.model_validate_json(arrival.get_body()) for arrival in arrivals]
