@@ -21,7 +21,7 @@ HOST = {
 }
 TOPOLOGY = {"queues": {"orders": {"lockDuration": "PT5S"}, "steps": {"lockDuration": "PT5S", "requiresSession": True}}}
 LONGER_THAN_EVERY_LIMIT = 8
-SHORT_RENEWAL = r"WARNING serviceBus.maxAutoLockRenewalDuration is 00:00:01\. .*"
+SHORT_RENEWAL = r"ERROR serviceBus.maxAutoLockRenewalDuration is 00:00:01\. .*"
 TROUBLE = r"(?i)retrying(?!.*Contended)|timeout|timed out|blocked|lock\b|rejected|attempt 2|traceback"
 
 
@@ -90,8 +90,8 @@ def test_messages_commit_once_after_a_long_stop(tmp_path):
 
         assert runs(tmp_path) == ["charge", "mail", "step", "step"]
         assert run(tmp_path, "documents", "get", "items", "a", "total")["document"]["count"] == 3
-        output, warnings = re.subn(SHORT_RENEWAL, "", dev.log.read_text().partition("Ready")[2])
-        assert (warnings, re.findall(TROUBLE, output)) == (1, []), dev.log.read_text()
+        output, errors = re.subn(SHORT_RENEWAL, "", dev.log.read_text().partition("Ready")[2])
+        assert (errors, re.findall(TROUBLE, output)) == (1, []), dev.log.read_text()
 
 
 def test_the_port_outlasts_a_worker_but_no_process_outlasts_dev(tmp_path):
