@@ -79,7 +79,8 @@ def main() -> None:
         sys.exit("The azd environment has no subscription.")
 
     failure = None
-    for check in (owner.check, check_deployment):
+    # The owner's check advises provisioning, which is wrong for an environment that has no deployment to delete.
+    for check in (check_deployment, owner.check):
         try:
             check()
         except (owner.OtherProject, OtherEnvironment) as refusal:
