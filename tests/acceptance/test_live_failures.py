@@ -3,13 +3,11 @@
 import json
 import re
 import shutil
-import urllib.parse
-import urllib.request
 
 import pytest
 
 from tests.docs.pages import ROOT
-from tests.support.dev import TIMEOUT_SECONDS, run, running_dev
+from tests.support.dev import TIMEOUT_SECONDS, run, running_dev, sign_in
 from tests.support.waiting import wait_until
 
 APP = """
@@ -61,7 +59,6 @@ def test_a_missing_setting_and_a_failing_event_are_visible(dev, tmp_path):
     [event] = run(tmp_path, *group["next_step"]["arguments"])["events"]
     assert (event["what"], event["text"].partition(";")[0]) == ("failing", cause)
     address = (tmp_path / "dev.log").read_text().rpartition("Console ")[2].split()[0]
-    browser = urllib.request.build_opener(urllib.request.HTTPCookieProcessor())
-    browser.open(address, timeout=TIMEOUT_SECONDS).close()
-    with browser.open(urllib.parse.urljoin(address, "/"), timeout=TIMEOUT_SECONDS) as response:
+    browser, overview = sign_in(address)
+    with browser.open(overview, timeout=TIMEOUT_SECONDS) as response:
         assert group["description"] in response.read().decode()

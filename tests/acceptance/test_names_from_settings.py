@@ -5,7 +5,6 @@ import json
 import re
 import shutil
 import subprocess
-import urllib.request
 from urllib.parse import urljoin
 
 import pytest
@@ -14,7 +13,7 @@ from azure.data.tables import TableClient
 
 from tests.app.configuration.test_names import APP, SETTINGS
 from tests.docs.pages import ROOT
-from tests.support.dev import TIMEOUT_SECONDS, run, running_dev, start
+from tests.support.dev import TIMEOUT_SECONDS, run, running_dev, sign_in, start
 from tests.support.waiting import wait_until
 
 
@@ -27,8 +26,8 @@ def folder(tmp_path):
 
 def linked_pages(address):
     """Yield the console's first page, and each page that is reached from it by links that contain a declared name."""
-    browser, addresses = urllib.request.build_opener(urllib.request.HTTPCookieProcessor()), [urljoin(address, "/")]
-    browser.open(address, timeout=TIMEOUT_SECONDS).close()
+    browser, overview = sign_in(address)
+    addresses = [overview]
     for each in addresses:
         with browser.open(each, timeout=TIMEOUT_SECONDS) as response:
             yield (page := response.read().decode())
@@ -69,7 +68,8 @@ def test_the_app_and_the_commands_use_the_values(folder, console):
 
     for command, id in {"parked": "o1", "dead-letters": "o2"}.items():
         fixed = {"customer": "c", "order": id}
-        run(folder, command, "resubmit", "--all", "--why", "test", "--body", "-", body=fixed)
+        report = run(folder, command, "resubmit", "--all", "--why", "test", "--body", "-", body=fixed)
+        assert [result["risks"] for result in report["results"]] == [[]], report
     values = json.loads((folder / ".idempotent-consumers/settings.json").read_text())["Values"]
     with (
         CosmosClient.from_connection_string(values["CosmosConnection"]) as cosmos,

@@ -7,6 +7,8 @@ import signal
 import subprocess
 import sys
 import time
+import urllib.parse
+import urllib.request
 from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
@@ -29,6 +31,13 @@ def run(folder, *arguments, body=None):
     result = run_in(folder, *arguments, "--json", stdin=json.dumps(body)).json
     assert "error" not in result, result
     return result
+
+
+def sign_in(link):
+    """Follow the link that `dev` prints for its console. Return a browser, and the address of its overview."""
+    browser = urllib.request.build_opener(urllib.request.HTTPCookieProcessor())
+    with browser.open(link, timeout=TIMEOUT_SECONDS) as signed_in:
+        return browser, urllib.parse.urljoin(link, signed_in.headers["Refresh"].partition("url=")[2])
 
 
 @dataclass
