@@ -15,8 +15,8 @@ NUMBERS = [1, 2, 3, 4]
 
 
 def due_time(n):
-    """A timer's messages have no body, so their number is the second of their scheduled time."""
-    return START - timedelta(minutes=1) + timedelta(seconds=n)
+    """A timer's messages have no body, so their number is the hour of their scheduled time, on the day before."""
+    return START.replace(hour=n, minute=0, second=0) - timedelta(days=1)
 
 
 async def history_of(store, order=ORDER):
@@ -43,7 +43,7 @@ def failing_app(decorator, functions, trip, *, in_thread=False, **options):
     handler = latest_step if options.get("latest_state") else add_step
     options = {"container": orders, "partition": "order"} | options
     if decorator == "on_timer":
-        source = ["0 * * * * *"]
+        source = ["0 0 * * * *"]
         handler = add_step if "parse" in functions else run_step
         options |= {"name": "steps", "partition": lambda _: ORDER}
 
@@ -65,7 +65,7 @@ def _async_handlers(model, calls):
         return _append(step, await work.get("history"), work)
 
     async def run_step(run: Occurrence, work: UnitOfWork) -> model:
-        return await add_step(model(order=ORDER, n=run.due.second), work)
+        return await add_step(model(order=ORDER, n=run.due.hour), work)
 
     return add_step, run_step
 
@@ -78,7 +78,7 @@ def _def_handlers(model, calls):
         return _append(step, work.get("history"), work)
 
     def run_step(run: Occurrence, work: SyncUnitOfWork) -> model:
-        return add_step(model(order=ORDER, n=run.due.second), work)
+        return add_step(model(order=ORDER, n=run.due.hour), work)
 
     return add_step, run_step
 
@@ -117,7 +117,7 @@ def _options(model, trip):
     """Return the decorator's options that make the consumer call each function."""
 
     def fields_of(delivery):
-        return json.loads(delivery.body) if delivery.body else {"order": ORDER, "n": Occurrence.of(delivery).due.second}
+        return json.loads(delivery.body) if delivery.body else {"order": ORDER, "n": Occurrence.of(delivery).due.hour}
 
     def reader(name, value_of):
         def read(delivery):

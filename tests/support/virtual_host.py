@@ -134,7 +134,8 @@ class VirtualHost:
         return response.status_code
 
     async def fire(self, due):
-        """Run a timer once. Return whether its invocation succeeded."""
+        """Wait until a time is due, and run the timer once. Return whether its invocation succeeded."""
+        await asyncio.sleep((due - self._declared.consumer.clock.now()).total_seconds())
         run = SimpleNamespace(past_due=False, schedule_status={"Next": due.isoformat()})
         with suppress(Exception):
             await self.runtime.run_timer(self._declared.consumer.name, run)
