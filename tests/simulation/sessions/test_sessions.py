@@ -36,7 +36,7 @@ REACHED_IF_SHARED = {
     "gave up",
 }
 SHARED_SEEDS = [
-    *(176, 1012, 1032, 1053, 1060, 1064, 1073, 1082, 1088, 1107, 1111, 1113, 1114),
+    *(176, 1000, 1012, 1032, 1053, 1060, 1064, 1073, 1082, 1088, 1107, 1111, 1113, 1114),
     *(1137, 1170, 1185, 1212, 1224, 1227, 1251, 1252, 1271, 1277, 1351, 1356, 1357),
 ]
 """Together, they cross each layout with each store, and the old release with each time at which it runs."""
@@ -47,7 +47,7 @@ WITHOUT_OUTAGES = replace(SEARCH, draw=draw_without_outages)
 EQUAL_IDS = replace(SEARCH, draw=draw_with_equal_ids)
 SEEDS = {
     "first": (EQUAL_IDS, [2, 3], {"slots", "opened"}),
-    "all": (WITHOUT_OUTAGES, [*range(4, 30), 40, 58, 161, 441, 629, 1050, 1158, 3647, 4169, 7120066], REACHED),
+    "all": (WITHOUT_OUTAGES, [*range(4, 30), 40, 58, 161, 441, 629, 976, 1050, 1158, 3647, 4169, 7120066], REACHED),
     "given up": (replace(SEARCH, draw=lambda _: GIVEN_UP), range(3), {"warned of a dropped copy"}),
     "outages": (EQUAL_IDS, [7, 9, 11, 25, 29, 65, 243], {"Failed", *(f"{name} failed" for name in FUNCTIONS)}),
     "shared partitions": (replace(SEARCH, draw=draw_without_versions), SHARED_SEEDS, REACHED_IF_SHARED),
