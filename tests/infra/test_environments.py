@@ -184,7 +184,7 @@ def test_a_renamed_project_keeps_its_environment_with_the_printed_command(azure,
 
 
 def test_the_printed_commands_for_a_new_name_and_a_dropped_value_do_not_undo_each_other(azure, shop, checkout):
-    shop.run("azd env set ALERT_EMAIL ops@example.org", "azd provision")
+    shop.run("azd env set MONTHLY_BUDGET 50", "azd provision")
     renamed = checkout("store")
     for _ in ("the name", "the value"):
         renamed.run(advice(renamed.refusal("azd provision"), "azd env set ALLOW_UNSET"))

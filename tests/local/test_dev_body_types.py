@@ -41,7 +41,7 @@ import azure.functions as func
 from idempotent_consumers import UnitOfWork
 from idempotent_consumers.app import IdempotentApp
 
-app = IdempotentApp(database="shop")
+app = IdempotentApp(database="shop", strict=False)  # A strict app would refuse the batch trigger for text.
 orders = app.container("orders", partition_key="/order")
 BUS = {"arg_name": "message", "connection": "ServiceBusConnection"}
 HUB = {"arg_name": "message", "connection": "EventHubConnection", "event_hub_name": "events"}
