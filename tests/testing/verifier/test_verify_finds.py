@@ -18,26 +18,30 @@ from ..apps import TWO, add, bank, body, deposit, failure, queue_app, real_call
 CHARGE = [Effect(name="charge", look_up=real_call)]
 
 
-async def skewed(message: dict, work):
-    """The read of a run that makes a call is not checked."""
-    await work.effect("charge", real_call, request=message)
-    if not await work.get(str(12 - message["cents"])):
-        await asyncio.sleep(message["cents"])
-        work.create({"id": str(message["cents"])})
+def skewed_in(container):
+    """Return a handler that decides on a read of the container's `store`, which no commit checks."""
+
+    async def skewed(message: dict, work):
+        if not await container.store.read(message["account"], str(12 - message["cents"])):
+            await asyncio.sleep(message["cents"])
+            work.create({"id": str(message["cents"])})
+
+    return skewed
 
 
 async def test_write_skew_is_reported_without_unrelated_messages():
-    app = queue_app(skewed, effects=CHARGE)
+    app, required_options = bank()
+    app.on_queue("in", **required_options)(skewed_in(required_options["container"]))
     report = await failure(app, [("in", body(account="x")), *TWO, ("in", body(account="y"))])
     assert "no serial order" in report
-    assert "for_update=True" in report
+    assert "Use work instead of container.store" in report
     assert [label for label in "ABCD" if f"  {label}: in" in report] == ["B", "C"]
 
 
 async def test_write_skew_in_subscribers_of_http_requests_is_reported():
     app, required_options = bank()
     events = app.topic("events")
-    app.on_subscription("events", "rota", **required_options, effects=CHARGE)(skewed)
+    app.on_subscription("events", "rota", **required_options)(skewed_in(required_options["container"]))
 
     @app.on_http("leave", **required_options, publishes=[events])
     async def leave(message: dict, work):
