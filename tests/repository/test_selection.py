@@ -48,8 +48,9 @@ def test_the_options_divide_a_files_tests_and_lose_none():
         output = subprocess.check_output([*command, *options], cwd=LIST.parents[1], text=True)  # noqa: S603
         return re.findall(r"serial_order\[(\w+)\]", output)
 
-    assert collected("--without-release-tests") == collected("--part", "quick") == ["first"]
-    assert collected("--part", "slow") == ["all"]
+    assert collected("--part", "quick") == ["first"]
+    assert collected("--without-release-tests") == ["first", "more"]
+    assert collected("--part", "slow") == ["more", "all"]
 
 
 def test_every_run_has_the_contracts_the_earlier_releases_and_each_trigger():
