@@ -447,7 +447,7 @@ BREAKS = {
     "later failures kept after an earlier unit fails": Break(
         "turns", Committer, "commit", _later_failures_kept, seed=4
     ),
-    "a lost turn committed after its group fails": Break("turns", Committer, "commit", _failed_group_forgotten, seed=5),
+    "a lost turn committed after its group fails": Break("turns", Committer, "commit", _failed_group_forgotten, seed=7),
     "writes merged without an ETag": Break("turns", committer, "merge", _merged_without_etag),
     "writes merged under the last ETag": Break("turns", committer, "merge", _merged_with_last_etag),
     "a condition lost in a merge with an upsert": Break(
