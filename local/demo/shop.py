@@ -54,7 +54,7 @@ def _missing_parts(folder: str) -> list[str]:
 
     missing = [f"the function {name}" for name in FUNCTIONS if name not in functions]
     orders = app.declarations.consumers.get("place_order")
-    if orders and not orders.options.get("publishes"):
+    if orders and not orders.options.publishes:
         missing.append("publishes= of place_order")
     return missing
 

@@ -39,7 +39,7 @@ class TimerPage:
         values = {
             "filters": filters,
             "timers": found,
-            "partitioned": {name for name in found if declarations[name].options.get("for_each") is not None},
+            "partitioned": {name for name in found if declarations[name].options.for_each is not None},
             "page": Page.of(sorted(steps, key=lambda row: row[1].due), request),
             "condition_of": timers.condition_of,
             "needs_attention": timers.needs_attention,

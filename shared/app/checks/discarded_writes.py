@@ -24,7 +24,7 @@ _DISCARDED = (
 
 def discarded_writes(declaration: ConsumerDeclaration) -> Iterator[str]:
     handler = inspect.unwrap(declaration.handler)
-    if declaration.options.get("latest_state") or not inspect.isfunction(handler):
+    if declaration.options.latest_state or not inspect.isfunction(handler):
         return
 
     # Most handlers lack one of the two, and then their source is not parsed.

@@ -14,7 +14,7 @@ _REPEATS_WRITES = (
 
 
 def retry_decorators(declaration: ConsumerDeclaration) -> Iterator[str]:
-    if declaration.options.get("latest_state"):  # Its handler has no unit of work.
+    if declaration.options.latest_state:  # Its handler has no unit of work.
         return
 
     handler = getattr(declaration.handler, "func", declaration.handler)

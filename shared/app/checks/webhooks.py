@@ -12,9 +12,9 @@ def unverified_webhooks(app: object, consumers: Iterable[ConsumerDeclaration]) -
     default_level = getattr(app, "auth_level", None)
 
     for consumer in consumers:
-        if consumer.trigger is not Trigger.WEBHOOK or "verify" in consumer.options:
+        if consumer.trigger is not Trigger.WEBHOOK or consumer.options.verify is not None:
             continue
-        level = consumer.options.get("auth_level", default_level)
+        level = consumer.options.auth_level or default_level
         if str(getattr(level, "value", level)).lower() == func.AuthLevel.ANONYMOUS.value:
             yield (
                 f"{consumer.function_name}: The webhook is anonymous and has no verify=, so it accepts anyone's "

@@ -66,7 +66,7 @@ def _is_for_others(declarations: Declarations, name: str, consumer: str) -> bool
     functions = _listed(declarations).get(name, {}).get("requiredBy")
     if functions and declarations.consumers[consumer].function_name not in functions:
         return True
-    secrets = (getattr(each.options.get("verify"), "secret", None) for each in declarations.consumers.values())
+    secrets = (getattr(each.options.verify, "secret", None) for each in declarations.consumers.values())
     return any(isinstance(secret, Setting) and secret.name == name for secret in secrets)
 
 

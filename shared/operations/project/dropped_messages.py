@@ -41,7 +41,7 @@ def _outdated_labels(consumer: ConsumerDeclaration, subscription: Subscription, 
         labels = json.loads(recorded.get(TYPES, "[]"))
     if not consumer.subjects:
         return labels
-    if "subject_from" not in consumer.options:
+    if consumer.options.subject_from is None:
         return []
     # Rules for other labels than the handlers' types are the user's own, unless `topology` has named them.
     were_generated = not subscription.rules or any(rule_name(each) in subscription.rules for each in labels)

@@ -33,7 +33,6 @@ type Digest = Callable[[object], str]
 FOR_TYPE = " for "
 TYPES, IGNORED_TYPES, TYPES_FROM = "types", "ignored types", "types from"
 """These entries say which messages the handlers took. No key depends on them."""
-_OPTIONS = ("identity", "partition", "entity_id", "caller", "fingerprint", "meaning")
 _CONVERSIONS = ("strip_whitespace", "to_lower", "to_upper")
 """The string constraints of pydantic that change a value. A model's configuration has them with the prefix `str_`."""
 
@@ -63,9 +62,9 @@ def _joined_record(consumer: ConsumerDeclaration, digest: Digest) -> KeyRecord:
 
 def _types_record(consumer: ConsumerDeclaration, digest: Digest) -> KeyRecord:
     """A consumer that takes every type has none of these entries."""
-    part, types = (TYPES, consumer.subjects) if consumer.subjects else (IGNORED_TYPES, consumer.options.get("ignore"))
+    part, types = (TYPES, consumer.subjects) if consumer.subjects else (IGNORED_TYPES, consumer.options.ignore)
     record = {part: json.dumps(sorted(types))} if types else {}
-    selector = consumer.options.get("subject_from")
+    selector = consumer.options.subject_from
     return record | ({TYPES_FROM: _selector(consumer, selector, digest)} if record and selector else {})
 
 
@@ -78,14 +77,21 @@ def _once_record(once: OnceDeclaration, digest: Digest) -> KeyRecord:
 def _record(consumer: ConsumerDeclaration, digest: Digest) -> KeyRecord:
     options = consumer.options
     record = {"container": consumer.container.name}
-    if not options.get("latest_state") and consumer.trigger is not Trigger.TIMER:
+    if not options.latest_state and consumer.trigger is not Trigger.TIMER:
         record |= {"source": consumer.key_source, "identity": "message id", "fingerprint": "whole body"}
     if consumer.methods:  # The brokers build their keys alike, but each kind of route has its own form.
         record["trigger"] = consumer.trigger.value
-    selectors = {name: options.get(name) for name in _OPTIONS}
-    versions = options.get("versions")
+    selectors: dict[str, object] = {
+        "identity": options.identity,
+        "partition": options.partition,
+        "entity_id": options.entity_id,
+        "caller": options.caller,
+        "fingerprint": options.fingerprint,
+        "meaning": options.meaning,
+    }
+    versions = options.versions
     selectors["versions"] = versions.of if isinstance(versions, Versions) else versions
-    levels = partition if isinstance(partition := options.get("partition"), tuple | list) else [partition]
+    levels = partition if isinstance(partition := options.partition, tuple | list) else [partition]
     partition_fields = [each for each in levels if isinstance(each, str)]  # naming one of them keeps the counter
     if isinstance(versions, Versions) and versions.entity not in (whole_partition, *partition_fields):
         selectors["versions entity"] = versions.entity
@@ -103,7 +109,7 @@ def _selector(consumer: ConsumerDeclaration, given: Any, digest: Digest) -> str:
             return f"route parameter {earlier_parameters(consumer)[given]!r}"
         case str():
             described = " or ".join(dict.fromkeys(_field(consumer.message_type, given.split("."), digest)))
-            parse = consumer.options.get("parse")
+            parse = consumer.options.parse
             return f"field {described}" + (f" after parse= {digest(parse)}" if parse else "")
         case Selector():
             return str(given)
