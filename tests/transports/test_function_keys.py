@@ -234,13 +234,13 @@ async def test_the_limit_of_writes_is_the_same_without_a_function_key(function_k
     assert (await post(Harness(app_for(write)), function_key)).status_code == status
 
 
-def test_a_route_that_reads_headers_must_say_what_they_mean():
+@pytest.mark.parametrize("other", [{}, {"caller": None}, {"caller": lambda _: "ann"}])
+def test_a_route_that_reads_headers_must_say_what_they_mean(other):
     with pytest.raises(DeclarationError, match="meaning=None"):
-        Harness(app_for(headers=["X-User"]))
+        Harness(app_for(headers=["X-Currency"], **other))
 
 
-@pytest.mark.parametrize("stated", [{"meaning": None}, {"caller": None}, {"caller": lambda _: "ann"}])
-async def test_either_option_explains_the_headers(stated):
-    harness = Harness(app_for(headers=["X-Forwarded-For"], **stated))
+async def test_headers_without_a_meaning_are_not_compared():
+    harness = Harness(app_for(headers=["X-Forwarded-For"], meaning=None))
     first = await post(harness, "old", headers={"X-Forwarded-For": "hop-1"})
     assert (await post(harness, "old", headers={"X-Forwarded-For": "hop-2"})).json() == first.json()
