@@ -7,16 +7,19 @@ such as all lines of an order, so that one set operation clears them.
 """
 
 from collections.abc import Iterable, Iterator
+from contextlib import suppress
 from functools import cached_property
 from itertools import chain
 from typing import Any
 
+from pydantic_core import to_jsonable_python
+
 from .core_schemas import CLASSES, Node, Schema, converts_input, fields_of, input_paths, unwrap
 
 _ARRAYS = frozenset({"list", "set", "frozenset", "deque", "generator", "tuple"})
-_COSMOS_PROPERTIES = frozenset({"_attachments", "_etag", "_lsn", "_rid", "_self", "_ts"})
-"""Cosmos DB adds these to every document, so `_attachments` is no spelling of a model's `attachments`."""
 _MAX_NAME_LENGTH = 100
+_EMPTY = (list, dict)
+"""The default factories whose value is known without running the app's code."""
 
 
 class Spellings:
@@ -101,6 +104,7 @@ class _Field:
     def __init__(self, schema: Schema, name: str, node: Node, config: Node) -> None:
         self.name = name
         self.is_optional = _is_optional(node)
+        self._node: Node = node["schema"]
         self.paths = input_paths(name, node, config)
         self.json_names = {str(path[0]) for path in self.paths}
         self.below = Spellings(schema, [node["schema"]])
@@ -113,6 +117,19 @@ class _Field:
         if self.json_names.isdisjoint(content):
             return self.is_optional
         return self._tags is None or all(value in self._tags for value in self.values_in([content]))
+
+    def misses(self, spelling: str, content: dict[str, Any]) -> bool:
+        """Whether the object has a value under this spelling, and the field would get another one."""
+        return spelling in content and self.json_names.isdisjoint(content) and content[spelling] not in self._defaults
+
+    @cached_property
+    def _defaults(self) -> list[object]:
+        """The forms in which a body can hold the field's default, if that is known."""
+        if self._node.get("default_factory") in _EMPTY:
+            return [self._node["default_factory"]()]
+        with suppress(KeyError, ValueError):
+            return [to_jsonable_python(self._node["default"]), self._node["default"]]
+        return []
 
     def values_in(self, objects: list[dict[str, Any]]) -> list[Any]:
         found = []
@@ -131,7 +148,7 @@ class _Class:
         config = node.get("config", {})
         self._fields = [_Field(schema, name, field, config) for name, field in fields_of(node).items()]
         self._nested = [field for field in self._fields if field.below.has_optional_fields]
-        self._known = _COSMOS_PROPERTIES.union(*(field.json_names for field in self._fields))
+        self._known = {name for field in self._fields for name in field.json_names}
         self._optional = {
             _plain(name): field
             for field in self._fields
@@ -147,7 +164,7 @@ class _Class:
         if self._optional and not self._known.issuperset(chain.from_iterable(objects)):
             for name in sorted(set().union(*objects) - self._known):
                 field = self._optional.get(_plain(name))
-                if field and any(name in content and field.json_names.isdisjoint(content) for content in objects):
+                if field and any(field.misses(name, content) for content in objects):
                     return _describe(field, name)
 
         for field in self._nested:
@@ -191,7 +208,9 @@ def _has(value: object, step: str | int) -> bool:
 
 
 def _plain(name: str) -> str:
-    return name.replace("_", "").lower()
+    """Drop the case and the separators. A leading underscore stays, as it marks another field, such as `_links`."""
+    words = name.lstrip("_")
+    return name.removesuffix(words) + words.replace("_", "").replace("-", "").lower()
 
 
 def _describe(field: _Field, spelling: str) -> str:

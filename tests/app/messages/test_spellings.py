@@ -3,6 +3,7 @@
 import json
 from dataclasses import dataclass
 from decimal import Decimal
+from enum import Enum
 from typing import Annotated, Any, Literal, NotRequired, TypedDict
 
 import pytest
@@ -60,6 +61,20 @@ class Ferry(BaseModel):
     kind: Literal["ferry"]
 
 
+class Level(Enum):
+    BASIC = "basic"
+
+
+class Linked(BaseModel):
+    id: str = ""
+    key: str = Field("", alias="_key")
+    type: str | None = None
+    links: list[str] = Field(default_factory=list)
+    metadata: dict[str, Any] | None = None
+    coupon_code: str | None = None
+    level: Level = Level.BASIC
+
+
 WRONG = {"tollCents": 40}
 
 
@@ -67,7 +82,7 @@ def parse(message_type, content):
     return body_parser(message_type)(json.dumps(content).encode())
 
 
-@pytest.mark.parametrize("name", ["tollCents", "TollCents", "TOLL_CENTS", "tollcents", "_toll_cents"])
+@pytest.mark.parametrize("name", ["tollCents", "TollCents", "TOLL_CENTS", "tollcents", "toll-cents"])
 @pytest.mark.parametrize("message_type", [Leg, PlainLeg, LegDict, StrictLeg])
 def test_another_spelling_of_an_absent_field_is_malformed(message_type, name):
     with pytest.raises(Malformed, match=f"toll_cents: .* has {name}.*alias"):
@@ -83,6 +98,9 @@ def test_another_spelling_of_an_absent_field_is_malformed(message_type, name):
         (Route, {"ends": [{}, WRONG]}),
         (Route, {"detour": {"detour": {"legs": [WRONG]}}}),
         (RootModel[list[Leg]], [WRONG]),
+        (list[Leg], [{"tollCents": 0}, WRONG]),
+        (Linked, {"Links": ["/orders/1"]}),
+        (Linked, {"_Key": "a1"}),
         (Aliased, {"toll_cents": 40}),
         (Drive | Ferry, WRONG | {"kind": "drive"}),
         (list[Annotated[Drive | Ferry, Field(discriminator="kind")]], [{"kind": "ferry"}, WRONG | {"kind": "drive"}]),
@@ -103,6 +121,11 @@ def test_it_is_found_wherever_the_field_is(message_type, content):
         (Renaming, WRONG),
         (Route, {"notes": WRONG, "by_day": {"tollCents": []}}),
         (Route, {"_attachments": "attachments/"}),
+        (Leg, {"_toll_cents": 40}),
+        (Linked, {"_links": {"self": "/orders/1"}, "_id": "a1", "_metadata": {"v": 2}, "__type": "Order"}),
+        (Linked, {"couponCode": None, "Links": [], "ID": "", "Level": "basic"}),
+        (Leg, {"tollCents": 0}),
+        (StrictLeg, {"tollCents": 0}),
         (Drive | Ferry, WRONG | {"kind": "ferry"}),
         (Leg | dict[str, int], WRONG),
     ],
