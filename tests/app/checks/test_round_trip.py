@@ -129,8 +129,7 @@ TYPES = [
     (Annotated[Json[list[int]], PlainSerializer(json.dumps)], ["[1]"]),
     (int | str, [1, "1"]),
     (int | date, [1, DAY]),
-    (str | date, ["soon", DAY]),
-    (float | Decimal, [0.5, Decimal("0.1")]),
+    (list[Animal] | list[Twin], [[], [Animal()], [Twin()]]),
     (Animal | Twin, [Animal(), Twin()]),
     (Animal | Dog, [Animal(), Dog()]),
     (Animal, [Animal()]),
@@ -427,25 +426,47 @@ def test_a_subclass_is_found_although_it_is_defined_after_the_first_message():
     assert reported(Order(lines=[Line()])) == set()
 
 
-def test_a_class_is_read_back_only_if_its_schema_leaves_a_doubt_and_then_only_once():
+@pytest.mark.parametrize(("kind", "reads"), [(Animal, 0), (Animal | str | date, 0), (Animal | Point, 1)])
+def test_a_model_is_read_back_only_if_its_schema_leaves_a_doubt_and_then_only_once(kind, reads):
     validated = []
     counted = Annotated[int, AfterValidator(lambda number: validated.append(number) or number)]
-    for kind, expected in ((Animal, 0), (Animal | Point, 1)):
-        cls = create_model("Model", number=(counted, ...), pet=(kind, ...))
-        instances = [cls(number=number, pet=Animal()) for number in range(5)]
-        validated.clear()
-        assert not any(map(problems_of, instances))
-        assert len(validated) == expected
+    home = create_model("Home", pet=(kind, ...))
+    street = create_model("Street", number=(counted, ...), homes=(list[home], ...))
+    model = street(number=1, homes=[home(pet=Animal()) for _ in range(50)])
+    validated.clear()
+
+    assert problems_of(model) == []
+    assert len(validated) == reads
 
 
-def test_a_value_that_does_not_come_back_does_not_condemn_later_values_of_its_type():
-    cls = create_model("Visit", at=(date | datetime, ...))
-    midnight = cls(at=datetime(2026, 1, 31, 0))
-    morning = cls(at=datetime(2026, 1, 31, 9))
+@pytest.mark.parametrize(
+    ("kind", "value"),
+    [
+        (UUID | str, UUID(int=1)),
+        (str | date, DAY),
+        (date | datetime, datetime(2026, 1, 31, 0)),
+        (float | Decimal, Decimal("0.1")),
+        (Animal | Point | str | UUID, UUID(int=1)),
+    ],
+)
+def test_a_union_of_values_is_accepted(kind, value):
+    assert reported(create_model("Model", value=(kind, ...))(value=value)) == set()
 
-    assert [reported(midnight), reported(midnight)] == [{"Visit.at"}] * 2
-    assert reported(morning) == set()
-    assert reported(midnight) == set(), "a worker that has accepted the type goes on accepting it"
+
+class Deposit(BaseModel):
+    cents: int = Field(gt=0)
+
+
+class Correction(BaseModel):
+    cents: int
+
+
+def test_a_value_is_judged_alike_whatever_the_worker_has_written_before():
+    entry = create_model("Entry", change=(Deposit | Correction, ...))
+    ambiguous = entry(change=Correction(cents=5))
+    distinct = entry(change=Correction(cents=-5))
+
+    assert list(map(reported, [ambiguous, distinct, ambiguous])) == [{"Entry.change"}, set(), {"Entry.change"}]
 
 
 def test_a_result_is_reported_only_for_what_is_not_written():
@@ -495,8 +516,11 @@ async def test_a_model_that_is_not_read_back_can_be_published_but_not_stored():
     assert [each.body for each in publishing.published()] == [b'{"id":"a","feeCents":0}']
 
     storing = Harness(shop(lambda voucher, work, mail: work.upsert(cls(id="a")), strict=False))
-    with pytest.raises(LikelyMistake, match=r"Fees\.fee_cents"):
+    with pytest.raises(LikelyMistake, match=r"Fees\.fee_cents.* write model_dump"):
         await storing.send("in", {"id": "a"})
+
+    dumping = Harness(shop(lambda voucher, work, mail: work.upsert(cls(id="a").model_dump(mode="json", by_alias=True))))
+    assert await dumping.send("in", {"id": "a"}) == Processed(None)
 
 
 async def test_a_model_that_is_only_received_is_not_reported():
