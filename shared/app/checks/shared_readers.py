@@ -10,27 +10,29 @@ from typing import Any
 from ...host_rules.app_settings import is_disabled
 from ..configuration.names import resolve
 from ..errors import SettingsError
-from .routes_and_schedules import declared_bindings
+from .routes_and_schedules import HostProblem, declared_bindings
 
 _SHARED = {
     "eventHubTrigger": (
-        "{first} and {second} read one event hub with the same consumer group, so each would get only some events. "
+        "It reads the same event hub and consumer group as {first}, so each would get only some events. "
         "Give one of them its own consumer_group=, or remove it."
     ),
     "cosmosDBTrigger": (
-        "{first} and {second} read one change feed with the same leases, so each would get only some changes. "
+        "It reads the same change feed with the same leases as {first}, so each would get only some changes. "
         "Give one of them its own lease_container_prefix=, or remove it."
     ),
 }
 
 
-def shared_readers(app: object, settings: Mapping[str, str]) -> Iterator[str]:
+def shared_readers(app: object, settings: Mapping[str, str]) -> Iterator[HostProblem]:
     readers: dict[tuple[str, ...], str] = {}
     for function, binding in declared_bindings(app):
-        if binding["type"] in _SHARED and not is_disabled(settings, function):
+        # A name that is read with `os.getenv` is empty where the variable is unset.
+        has_source = any(map(binding.get, ("eventHubName", "containerName", "collectionName")))
+        if binding["type"] in _SHARED and has_source and not is_disabled(settings, function):
             first = readers.setdefault(_reader_of(binding, settings), function)
             if first != function:
-                yield _SHARED[binding["type"]].format(first=first, second=function)
+                yield HostProblem(function, _SHARED[binding["type"]].format(first=first), first)
 
 
 def _reader_of(trigger: Mapping[str, Any], settings: Mapping[str, str]) -> tuple[str, ...]:

@@ -3,6 +3,7 @@
 import pytest
 
 from shared.app import DeclarationError, IdempotentApp
+from shared.testing import Harness
 
 HUB = {"connection": "Hubs", "event_hub_name": "doors"}
 FEED = {"connection": "Cosmos", "database_name": "shop", "container_name": "orders"}
@@ -32,8 +33,8 @@ def reading(trigger, first, second):
     ],
 )
 def test_two_functions_with_one_position_are_refused(trigger, first, change, remedy):
-    with pytest.raises(DeclarationError, match=f"first and second .* its own {remedy}="):
-        reading(trigger, first, first | change).get_functions()
+    with pytest.raises(DeclarationError, match=f"second: .* as first, .* its own {remedy}="):
+        Harness(reading(trigger, first, first | change))
 
 
 @pytest.mark.parametrize(
@@ -47,11 +48,16 @@ def test_two_functions_with_one_position_are_refused(trigger, first, change, rem
         ("cosmos_db_trigger", FEED, {"container_name": "Orders"}),
         ("cosmos_db_trigger_v3", OLD_FEED, {"lease_collection_prefix": "audit"}),
         ("cosmos_db_trigger_v3", OLD_FEED, {"collection_name": "invoices"}),
+        ("event_hub_message_trigger", HUB | {"event_hub_name": ""}, {}),
         ("service_bus_queue_trigger", {"connection": "Bus", "queue_name": "jobs"}, {}),
     ],
 )
 def test_separate_readers_are_accepted(trigger, first, change):
-    assert len(reading(trigger, first, first | change).get_functions()) == 2
+    app = reading(trigger, first, first | change)
+
+    Harness(app)
+
+    assert len(app.get_functions()) == 2
 
 
 def test_a_plain_function_cannot_share_a_consumers_group():
@@ -63,14 +69,14 @@ def test_a_plain_function_cannot_share_a_consumers_group():
     connection = app.declarations.connections.event_hubs
     add_plain(app, "archive", "event_hub_message_trigger", **HUB | {"connection": connection})
 
-    with pytest.raises(DeclarationError, match="archive and count read one event hub"):
+    with pytest.raises(DeclarationError, match="count: It reads the same event hub and consumer group as archive"):
         app.get_functions()
 
 
-def test_a_setting_that_disables_one_function_does_not_decide_whether_the_app_starts(monkeypatch):
+def test_a_setting_that_disables_one_function_does_not_decide_whether_a_test_passes(monkeypatch):
     monkeypatch.setenv("AzureWebJobs.second.Disabled", "true")
-    with pytest.raises(DeclarationError, match="first and second"):
-        reading("event_hub_message_trigger", HUB, HUB).get_functions()
+    with pytest.raises(DeclarationError, match="second: It reads"):
+        Harness(reading("event_hub_message_trigger", HUB, HUB))
 
 
 @pytest.mark.parametrize(("is_disabled", "errors"), [("false", 1), ("true", 0)])
@@ -79,4 +85,4 @@ def test_names_that_only_a_setting_makes_equal_are_logged(is_disabled, errors, m
     monkeypatch.setenv("AzureWebJobs_second_Disabled", is_disabled)
 
     assert reading("event_hub_message_trigger", HUB, HUB | {"event_hub_name": "%Hub%"}).get_functions()
-    assert caplog.text.count("first and second read one event hub") == errors
+    assert caplog.text.count("second: It reads the same event hub") == errors
