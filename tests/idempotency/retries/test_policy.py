@@ -5,9 +5,9 @@ from dataclasses import replace
 
 import pytest
 
-from shared.idempotency import Holding
+from shared.idempotency import Holding, LikelyMistake
 from shared.idempotency.retries.history import History
-from shared.idempotency.retries.policy import Action, Situation, decide
+from shared.idempotency.retries.policy import Action, Situation, decide, rejection_for
 from shared.idempotency.state.delivery_state import DeliveryState
 from tests.support.clock import ManualClock
 from tests.support.counter import delivery
@@ -100,3 +100,12 @@ async def test_the_history_stops_growing():
         return sum(len(each) for each in vars(history).values() if isinstance(each, Sized))
 
     assert await size_after(range(10_000)) == await size_after(range(10_000, 11_000))
+
+
+@pytest.mark.parametrize(("kind", "is_quoted"), [(LikelyMistake, True), (ValueError, False)])
+def test_a_rejection_has_the_text_of_a_mistake_but_of_no_other_exception(kind, is_quoted):
+    failing = replace(BUG, invocations=3)
+
+    rejection = rejection_for(kind("Write the document last."), failing, Holding(), others_succeeded=True)
+
+    assert ("Write the document last." in rejection.description) == is_quoted
