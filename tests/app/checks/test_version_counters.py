@@ -1,7 +1,7 @@
 """Tests the refusal of declarations whose version counters would drop messages, or let old ones overwrite new ones."""
 
 import json
-from dataclasses import dataclass, replace
+from dataclasses import replace
 
 import pytest
 from pydantic import BaseModel
@@ -81,17 +81,6 @@ class Change(Note):
     version: int
 
 
-class CustomerChange(BaseModel):
-    tenant: str
-    version: int
-
-
-@dataclass
-class Unresolvable:
-    order: "Undefined"  # noqa: F821
-    version: int
-
-
 def handler(versions=None, model=dict, **options):
     return model, options | ({"versions": versions} if versions else {})
 
@@ -108,12 +97,8 @@ def declare_handlers(handlers):
     return app
 
 
-def tenant_of(delivery):
-    return delivery.session_id
-
-
 NOT_STRICT = "second lacks strict=True, but shares the version counters of first"
-NOT_VERSIONED = "second has no versions=, but its message has the version and the entity that first checks"
+NOT_VERSIONED = "first declares versions=, but second, which shares its source, does not"
 HANDLER_CASES = {
     "strict and plain": ([handler(STRICT), handler(PLAIN)], NOT_STRICT),
     "plain and strict": ([handler(PLAIN), handler(STRICT)], "first lacks strict=True"),
@@ -136,14 +121,13 @@ HANDLER_CASES = {
         ],
         None,
     ),
-    "the same fields in other partitions": ([handler(STRICT), handler(model=Change, partition="order")], None),
-    "a type without a version": ([handler(STRICT), handler(model=Note)], None),
-    "a type without the entity": ([handler(STRICT), handler(model=CustomerChange)], None),
-    "a type with unknown fields": ([handler(STRICT), handler()], None),
-    "a version from a function": ([handler(Versions(len, entity="order")), handler(model=Change)], None),
-    "annotations that cannot be evaluated": (
-        [handler(STRICT, partition=tenant_of), handler(model=Unresolvable, partition=tenant_of, parse=repr)],
-        None,
+    "another field names the partition": ([handler(STRICT), handler(model=Change, partition="order")], NOT_VERSIONED),
+    "a type with unknown fields": ([handler(STRICT), handler()], NOT_VERSIONED),
+    "a type that does not declare the version": ([handler(STRICT), handler(model=Note)], NOT_VERSIONED),
+    "a version from a function": ([handler(Versions(len, entity="order")), handler(model=Change)], NOT_VERSIONED),
+    "the remedy for another mistake": (
+        [handler(Versions("version", entity=order_of)), handler(model=Change)],
+        NOT_VERSIONED,
     ),
 }
 
