@@ -166,9 +166,16 @@ def unsafe_settings(host: Mapping[str, str], rules: Sequence[Rule] = RULES) -> I
         if not given:
             continue
         path = _path(given[0])
-        if rule.is_unsafe(_value(host, path)):
+        if rule.is_unsafe(_value(host, path)) and not (rule is SHORT_LOCK_RENEWAL and _outlasts_timeout(host, path)):
             shown = host[path].strip().replace("False", "false")
             yield UnsafeSetting(rule, given[0], shown)
+
+
+def _outlasts_timeout(host: Mapping[str, str], path: str) -> bool:
+    """Whether the duration at `path` is at least `functionTimeout`, which ends every invocation."""
+    duration = parse_time_span(_value(host, path))
+    timeout = parse_time_span(_value(host, "functiontimeout"))
+    return duration is not None and timeout is not None and 0 < timeout.seconds <= duration.seconds
 
 
 def _path(name: str) -> str:

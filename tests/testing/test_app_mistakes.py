@@ -172,9 +172,10 @@ def test_swapped_handler_parameters_are_reported():
     async def annotated(unit: UnitOfWork, message: dict): ...
     async def named(work, message: dict): ...
 
-    for handler in (annotated, named):
-        with pytest.raises(DeclarationError, match="swapped"):
-            queue_app(handler)
+    with pytest.raises(DeclarationError, match="swapped"):
+        queue_app(annotated)
+    with pytest.raises(DeclarationError, match="the first parameter, which is the message"):
+        queue_app(named)
 
 
 async def test_a_value_that_cannot_be_stored_is_rejected_and_fails_verify():

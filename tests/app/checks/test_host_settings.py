@@ -221,3 +221,10 @@ def test_an_unreadable_host_json_stops_the_app_instead_of_hiding_its_settings(fo
     (folder / "host.json").write_bytes(content)
     with pytest.raises(DeclarationError, match=f"host.json.*{cause}"):
         app_with("hub").get_functions()
+
+
+@pytest.mark.parametrize(("timeout", "unsafe"), [("00:02:00", []), ("00:02:01", [RENEWAL]), ("-1", [RENEWAL])])
+def test_a_lock_need_not_be_renewed_after_the_functions_timeout(timeout, unsafe, folder):
+    write(folder, {RENEWAL: "00:02:00"}, functionTimeout=timeout)
+
+    assert named(app_with("queue"), folder) == unsafe

@@ -25,7 +25,13 @@ def wrapping(handler):
     return wrapper
 
 def bare(handler):
-    async def wrapper(message: dict, work): ...
+    async def wrapper(message: dict, work):
+        return await handler(message, work)
+    return wrapper
+
+def renaming(handler):
+    wrapper = bare(handler)
+    wrapper.__name__ = handler.__name__
     return wrapper
 
 class Proxy:
@@ -38,6 +44,8 @@ OTHER = "async def refund(message: dict, work): ..."
 WRONG = {
     "above": ["@wrapping", "@queue('a')", PAY],
     "above, without wraps": ["@bare", "@queue('a')", PAY],
+    "above, with only the name copied": ["@renaming", "@queue('a')", PAY],
+    "two above, one without wraps": ["@wrapping", "@bare", "@queue('a')", PAY],
     "above and below": ["@wrapping", "@queue('a')", "@wrapping", PAY],
     "a second message type": ["@queue('a', subject='R')", OTHER, "@wrapping", "@queue('a', subject='P')", PAY],
     "on a blueprint": ["b = IdempotentBlueprint()", "@wrapping", "@queue('a', b)", PAY, "app.register_functions(b)"],
@@ -58,6 +66,7 @@ CORRECT = {
         "def build():\n  def pay(): ...\n  return pay",
         "pay = build()",
     ],
+    "the name of another function's wrapper": ["@queue('a')", PAY, OTHER, "pay = bare(refund)"],
     "the name of a later value": ["@queue('a')", PAY, "pay = app.topic('payments')"],
     "the name of a proxy": ["@queue('a')", PAY, "pay = Proxy()"],
     "a partial": [PAY, "queue('a', function_name='x')(functools.partial(pay))"],
