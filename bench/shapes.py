@@ -11,6 +11,7 @@ import statistics
 import tempfile
 import time
 import uuid
+from abc import ABC, abstractmethod
 from collections import defaultdict
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import asynccontextmanager
@@ -56,7 +57,7 @@ class Payment(Message):
 
 
 @dataclass(frozen=True, kw_only=True)
-class Shape:
+class Shape(ABC):
     """A handler, its hand-written equivalent, and the messages that both get in one round."""
 
     messages: int
@@ -75,16 +76,16 @@ class Shape:
         """Return the documents that each customer has before the first message."""
         return []
 
+    @abstractmethod
     def stored_after(self, messages: Sequence[Any]) -> Written:
         """Return the last document that one customer's messages must have written."""
-        raise NotImplementedError
 
-    async def handle(self, message: Any, work: UnitOfWork) -> None:
-        raise NotImplementedError
+    @abstractmethod
+    async def handle(self, message: Any, work: UnitOfWork) -> None: ...
 
+    @abstractmethod
     async def writes_by_hand(self, container: ContainerProxy, messages: Sequence[Any]) -> list[Any]:
         """Return the batch operations for one customer's messages, without their markers."""
-        raise NotImplementedError
 
 
 @dataclass(frozen=True, kw_only=True)

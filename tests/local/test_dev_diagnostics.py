@@ -20,7 +20,7 @@ from local.stack import FREE
 from local.stack.launcher import Launcher
 from shared.operations.environment.settings_file import read_object
 from shared.operations.environment.target import DEV_SETTINGS
-from tests.support.dev import ROOT, TIMEOUT_SECONDS, running_dev
+from tests.support.dev import ROOT, TIMEOUT_SECONDS, running_dev, sign_in
 from tests.support.terminal import run_in
 
 APP = """
@@ -90,13 +90,12 @@ def running(tmp_path, source, level, *options):
 class Browser:
     def __init__(self, link):
         self.origin = link.partition("/?")[0]
-        self._opener = urllib.request.build_opener(urllib.request.HTTPCookieProcessor())
-        with self._opener.open(link, timeout=TIMEOUT_SECONDS) as signed_in:
-            self._root = signed_in.headers["Refresh"].partition("url=")[2].removesuffix("/")
+        self._opener, overview = sign_in(link)
+        self._root = overview.removesuffix("/")
 
     def open(self, path, **form):
         data = urlencode(form).encode() if form else None
-        request = urllib.request.Request(self.origin + self._root + path, data, {"Origin": self.origin})  # noqa: S310
+        request = urllib.request.Request(self._root + path, data, {"Origin": self.origin})  # noqa: S310
         with self._opener.open(request, timeout=TIMEOUT_SECONDS) as response:
             return response.read().decode()
 

@@ -1,8 +1,6 @@
 """What the commands do with a message whose version is too old to compare, or is a time in the far future."""
 
-import asyncio
 import json
-from contextlib import asynccontextmanager
 from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 
@@ -15,10 +13,10 @@ from shared.idempotency.ordering.versions import FAR_FUTURE, TOO_OLD
 from shared.operations.errors import Gaps
 from shared.operations.failed_messages.causes import ended_as_stale, is_too_old_to_compare
 from shared.operations.status.report import status
+from tests.support import hotel_sessions
 from tests.support.consumers import changed_consumer
-from tests.support.hotel_sessions import batch_of, next_step, settle_next
+from tests.support.hotel_sessions import batch_of, next_step
 from tests.support.terminal import WHY, choices, with_reason
-from tests.support.waiting import eventually
 
 APP = "tests.operations.versions_app:app"
 SESSION_ID = "acme-savings"
@@ -36,28 +34,10 @@ def address(street, *, days):
     return json.dumps(ACCOUNT | {"street": street, "at": at.isoformat()})
 
 
-@asynccontextmanager
-async def working(hotel, queue):
+def working(hotel, queue):
     """Settle the queue's messages until it is empty."""
-    consumer = hotel.services.consumers[queue].consumer
-
-    async def work(receiver):
-        while True:
-            await settle_next(consumer, receiver)
-
-    def is_idle():
-        counts = hotel.bus.statistics()["queues"][queue]
-        return counts["active"] == counts["locked"] == 0
-
-    session_id = SESSION_ID if consumer.line else None
-    async with hotel.services.service_bus().get_queue_receiver(queue, session_id=session_id) as receiver:
-        worker = asyncio.create_task(work(receiver))
-        try:
-            yield
-            await eventually(is_idle, seconds=60)
-        finally:
-            worker.cancel()
-            await asyncio.gather(worker, return_exceptions=True)
+    has_sessions = hotel.services.consumers[queue].consumer.line
+    return hotel_sessions.working(hotel, queue, sessions=[SESSION_ID if has_sessions else None])
 
 
 async def deliver(hotel, queue, *messages):
