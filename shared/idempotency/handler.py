@@ -78,7 +78,7 @@ class Handler[M]:
     def check(self, consumer: str) -> None:
         """Raise `ValueError` for options that cannot be combined."""
         if self.effects and not isinstance(self.placement, InboxMarker):
-            raise ValueError(f"{consumer} has effects, which need a marker before the entity exists. Use InboxMarker.")
+            raise ValueError(f"{consumer} has effects, which need a marker of their own. Remove entity_id=.")
         if len({effect.name for effect in self.effects}) < len(self.effects):
             raise ValueError(f"{consumer} declares two effects with the same name. Rename one.")
         check_transient(self.transient)

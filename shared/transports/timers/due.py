@@ -200,10 +200,10 @@ class _TimerRun[M]:
             self._longest_calls[effect] = max(longest, self._clock.monotonic() - began)
 
     def _too_long(self) -> RunTooLong:
-        more_time = "raise functionTimeout" if self._limit else "give the consumer an invocation_limit="
+        more_time = ", or raise functionTimeout" if self._limit else ""
         return RunTooLong(
             f"The run stopped after {self.done:,} occurrences. The rest run only if due= yields them again. "
-            f"Let it skip processed ones and fire the timer more often, or {more_time}."
+            f"Let it skip processed ones and fire the timer more often{more_time}."
         )
 
     def _report_unstarted(self, delivery: Delivery) -> None:

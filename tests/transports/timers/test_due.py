@@ -311,7 +311,7 @@ def test_without_a_deadline_no_further_step_starts_after_30_seconds():
     [run] = billing.run()
 
     assert (run.ending, run.processed) == ("returned", 1000)
-    assert "invocation_limit=" in str(billing.reports[0].error)
+    assert str(billing.reports[0].error).endswith("fire the timer more often.")
 
 
 @pytest.mark.parametrize(("timeout", "limit"), [(inf, "_MAX_STEPS"), (None, "_MAX_STEPS_WITHOUT_DEADLINE")])
