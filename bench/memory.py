@@ -38,6 +38,7 @@ from shared.idempotency import (
 )
 from shared.idempotency.errors import Released
 from shared.idempotency.retries.policy import QueueLimits
+from shared.idempotency.storage.store import Traits
 
 DAY = RetentionWindow(86_400)
 RESULTS = (0, 1_000, 10_000)
@@ -55,6 +56,7 @@ class NullStore:
     """A store that accepts everything and keeps nothing."""
 
     partition_property = "partition"
+    traits = Traits()
 
     async def read(self, partition: str, id: str, *, bookmark: str | None = None) -> Document | None:  # noqa: ARG002
         return None

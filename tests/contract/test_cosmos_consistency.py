@@ -147,7 +147,7 @@ async def test_the_accounts_level_counts_unless_the_client_asks_for_another(
         container = client.get_database_client("retail").get_container_client("orders")
         store = database.store(container=container, account_consistency=account)
         bookmark = await store.latest_bookmark(two.partition)
-    assert (bookmark is not None, store.is_strongly_consistent) == (needs_confirmation, is_strong)
+    assert (bookmark is not None, store.traits.is_strongly_consistent) == (needs_confirmation, is_strong)
     assert len(database.requests(two.partition)) == needs_confirmation
 
 

@@ -78,7 +78,10 @@ async def test_no_message_is_rejected_for_a_state_that_never_existed(subject, mo
         work.create({"id": "invoice"})
 
     await swap_plans_before_requests(subject, monkeypatch, swaps)
-    store = subject.store if has_read_many else SimpleNamespace(read=subject.store.read, commit=subject.store.commit)
+    store = subject.store
+    if not has_read_many:
+        members = ("partition_property", "traits", "read", "commit")
+        store = SimpleNamespace(**{name: getattr(store, name) for name in members})
     consumer = Bench().consumer(store=store, handler=bill)
 
     assert await consumer.consume(delivery(account=subject.partition)) == Processed(None)

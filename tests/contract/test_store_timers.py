@@ -7,7 +7,6 @@ import pytest
 
 from shared.idempotency.markers.marker import MARKER_PREFIX
 from shared.idempotency.storage.partition_key import PartitionKey
-from shared.idempotency.storage.store import account_of
 from shared.stores import cosmos_sql
 from shared.stores.late import LateStore
 from shared.stores.memory import MemoryStore
@@ -63,9 +62,9 @@ async def test_the_account_is_a_host_name_without_a_port(subject):
     late = LateStore(opened)
     await late.read(subject.partition, "member")
 
-    assert account_of(late) == account_of(subject.store)
-    assert ":" not in account_of(late)
-    assert bool(account_of(late)) != isinstance(subject.store, MemoryStore)
+    assert late.traits.account == subject.store.traits.account
+    assert ":" not in late.traits.account
+    assert bool(late.traits.account) != isinstance(subject.store, MemoryStore)
 
 
 async def test_a_record_with_many_pages_is_stored_and_emptied(subject):

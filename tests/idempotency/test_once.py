@@ -24,6 +24,7 @@ from shared.idempotency import (
 )
 from shared.idempotency.errors import Contended
 from shared.idempotency.once import NO_FINGERPRINT, CopyHints, Once, Run
+from shared.idempotency.storage.store import Traits
 from shared.stores.memory import MemoryStore
 from shared.testing.fakes.loop import Loop, VirtualClock
 from tests.support.faulty_store import FaultyStore
@@ -42,7 +43,7 @@ class World:
         self.loop = Loop()
         self.clock = VirtualClock(self.loop, datetime(2026, 1, 1, tzinfo=UTC))
         self.store = FaultyStore(MemoryStore("id", self.clock))
-        self.store.is_strongly_consistent = is_strong
+        self.store.traits = Traits(is_strongly_consistent=is_strong)
         self.hints = CopyHints()
         self.events, self.parked, self.runs = [], [], []
         self.once = Once(

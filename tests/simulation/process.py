@@ -34,6 +34,7 @@ from shared.idempotency import (
     Unsent,
     Versions,
 )
+from shared.idempotency.storage.store import Traits
 from tests.support.consumers import build_consumer, latest_state_consumer
 
 from . import steps
@@ -147,6 +148,7 @@ class Process:
     """The store, the clock and the hook of its consumers. A crash leaves nothing of it."""
 
     partition_property = "partition"
+    traits = Traits()
 
     def __init__(
         self, number: int, skew: float, time: Time, wait: Wait, told: Counter[str], provider: Provider | None = None

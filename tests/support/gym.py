@@ -18,6 +18,7 @@ from shared.idempotency import (
     UnitOfWork,
     Upsert,
 )
+from shared.idempotency.storage.store import Traits
 from shared.stores.memory import MemoryStore
 from shared.testing.verifier.choices import seeded
 from shared.transports.timers.progress import Progress
@@ -146,9 +147,7 @@ class _Connection:
 
     def __init__(self, gym, *, has_faults=True):
         self.partition_property = gym.store.partition_property
-        self.account = gym.account
-        self.is_strongly_consistent = True
-        self.absence_guards_conflict = False
+        self.traits = Traits(gym.account, is_strongly_consistent=True)
         self.death = asyncio.get_running_loop().create_future()
         self._gym = gym
         self._has_faults = has_faults

@@ -12,7 +12,7 @@ from ..clock import Clock
 from ..errors import CommitConflict, Doubtful, TransientFailure
 from ..markers.marker import MARKER_PREFIX
 from ..storage.partition_key import partition_key_of
-from ..storage.store import TTL, Create, Document, Operation, Replace, Store, Upsert, has_unique_partition_key
+from ..storage.store import TTL, Create, Document, Operation, Replace, Store, Upsert
 
 FENCE = MARKER_PREFIX + "fence"
 _SCHEMA = 1
@@ -41,7 +41,7 @@ class FenceDocument:
     def has_room(self) -> bool:
         """False if the partition can hold only one document. Its writes then conflict without a fence."""
         key = partition_key_of(self.store)
-        return not ((key and key.includes_id) or has_unique_partition_key(self.store))
+        return not ((key and key.includes_id) or self.store.traits.has_unique_partition_key)
 
     async def read_when_free(
         self, bookmark: str | None, *, together_with: Sequence[str] = (), hold: bool = False

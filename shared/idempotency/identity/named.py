@@ -2,6 +2,7 @@
 
 from ..errors import UNUSABLE_PARTITION, NoStableKey, TooLarge
 from ..storage.partition_key import partition_key_of
+from ..storage.store import Store
 
 _MAX_PARTITION_BYTES = 2048
 """The maximum size of a partition key value in Cosmos DB (Microsoft Learn, "Azure Cosmos DB service quotas")."""
@@ -27,7 +28,7 @@ def named(value: object, what: str) -> str:
     raise TypeError(f"The {what} must be a str, not {type(value).__name__}.")
 
 
-def named_partition(value: object, store: object = None) -> str:
+def named_partition(value: object, store: Store) -> str:
     """Convert a partition key value to the string that represents it. Raises the errors of `named`, and `TooLarge`."""
     key = partition_key_of(store)
     if key and (not key.is_string or type(value) in (int, float)):

@@ -38,7 +38,7 @@ from typing import Any
 
 from ..documents.unit_of_work import UnitOfWork
 from ..identity.delivery import Delivery
-from ..storage.store import Body, Store, absence_guards_conflict
+from ..storage.store import Body, Store
 from .backlog import AWAITED, Address, Backlog, Get
 from .missing import LIKELY_KEY, RESUBMITTED_TO, Entry, is_same, position
 
@@ -213,7 +213,7 @@ async def read_and_guard(store: Store, address: Address, work: UnitOfWork) -> Se
     partition_document = SessionDocument(address.of_partition, stored, work.get)
 
     # The first gap of any session creates the partition's document.
-    if not address.session_id or (stored is None and not absence_guards_conflict(store)):
+    if not address.session_id or (stored is None and not store.traits.absence_guards_conflict):
         await work.get(address.of_partition.id, for_update=True)
         return SessionDocuments(partition_document, partition_document)
 

@@ -143,7 +143,9 @@ class Storage:
         runtime.parking = SimpleNamespace(park=self._failing(runtime.parking.park, parks=True))
         for name, store in runtime.stores.items():
             requests = {"read": self._failing(store.read), "commit": self._failing(store.commit)}
-            runtime.stores[name] = SimpleNamespace(partition_property=store.partition_property, **requests)
+            runtime.stores[name] = SimpleNamespace(
+                partition_property=store.partition_property, traits=store.traits, **requests
+            )
 
     def _failing(self, request, *, parks=False):
         async def call(*args, **kwargs):

@@ -6,12 +6,16 @@ from datetime import timedelta
 import pytest
 
 from shared.idempotency import CompletedMarkers, Duplicate, Processed, StoreCall
+from shared.idempotency.storage.store import Traits
 from shared.stores.memory import MemoryStore
 from tests.support.counter import DAY, kinds, many
 
 
 class Cached:
     """A consumer with a marker cache, whose store can be emptied."""
+
+    partition_property = "account"
+    traits = Traits()
 
     def __init__(self, bench):
         self.clock, self.calls = bench.clock, []

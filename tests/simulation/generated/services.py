@@ -5,6 +5,7 @@ from collections import Counter
 from functools import partial
 
 from shared.idempotency import CommitConflict, Done, Doubtful, NotPerformed, Refused, TransientFailure, Unsent
+from shared.idempotency.storage.store import Traits
 from shared.stores.memory import MemoryStore
 from tests.support.effect_bench import LoopClock
 
@@ -24,6 +25,7 @@ class Services:
     """The state outside the workers."""
 
     partition_property = "partition"
+    traits = Traits()
 
     def __init__(self, scenario, choices):
         self.scenario, self.choices = scenario, choices
@@ -89,6 +91,7 @@ class Connection:
     """The store, provider client and sender of one worker process. A request that was sent outlives a crash."""
 
     partition_property = "partition"
+    traits = Traits()
 
     def __init__(self, services, name):
         self.task, self.crashed = None, False

@@ -4,7 +4,7 @@ import asyncio
 from dataclasses import replace
 
 from shared.idempotency import CommitConflict, Create, Doubtful, TransientFailure, Upsert
-from shared.idempotency.storage.store import AnyOf, SeparateReads
+from shared.idempotency.storage.store import AnyOf, SeparateReads, Traits
 from shared.stores.memory import MemoryStore
 from tests.support.effect_bench import LoopClock
 
@@ -57,6 +57,7 @@ class Connection:
     """The `Store` of one instance. With Session consistency, it reads at least what it has seen or committed."""
 
     partition_property = "partition"
+    traits = Traits()
 
     def __init__(self, world, name):
         self._world, self._database, self._name = world, world.database, name

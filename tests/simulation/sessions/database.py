@@ -4,6 +4,7 @@ from collections import Counter, defaultdict
 from urllib.parse import unquote
 
 from shared.idempotency import CommitConflict, Doubtful, TransientFailure
+from shared.idempotency.storage.store import Traits
 from shared.operations.environment.cosmos_queries import Stored
 from shared.stores.late import LateStore
 from shared.stores.memory import MemoryStore
@@ -79,6 +80,8 @@ def _opened_late(store):
 
 class Connection:
     """The `Store` of one process, unless the database is a table. It reads at least what it has seen or committed."""
+
+    traits = Traits()
 
     def __init__(self, world, failure_rate=0):
         self._world, self._database, self._failure_rate = world, world.database, failure_rate
