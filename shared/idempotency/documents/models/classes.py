@@ -2,7 +2,7 @@
 
 import dataclasses
 from collections import deque
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from dataclasses import MISSING, dataclass, is_dataclass, replace
 from functools import lru_cache
 from typing import Any, get_origin
@@ -10,6 +10,9 @@ from typing import Any, get_origin
 from ...storage.serialization import to_json
 from ...storage.store import Body
 from .hints import parts_of, resolved_hint, tags_of
+
+type Path = tuple[type | str, ...]
+"""The classes and names that lead to an object, ending in its class. The items of a list share a path."""
 
 _COLLECTIONS = (list, tuple, set, frozenset, deque)
 
@@ -103,13 +106,6 @@ class ModelClass:
             return self
         return replace(self, fields=fields, names=self.names.union(written))
 
-    def members(self, model: object) -> dict[str, Any]:
-        """Return the values of an instance's fields, by the names under which they are written."""
-        if is_dataclass(model):
-            return {field.name: getattr(model, field.attribute, None) for field in self.fields}
-        values = getattr(model, "__dict__", {})  # Reading a deprecated field as an attribute would warn.
-        return {field.name: values.get(field.attribute) for field in self.fields}
-
 
 def is_model_class(kind: object) -> bool:
     return isinstance(kind, type) and (is_dataclass(kind) or hasattr(kind, "model_fields")) and not is_root(kind)
@@ -131,15 +127,42 @@ def is_collection(value: object, written: object) -> bool:
     return isinstance(value, _COLLECTIONS) and isinstance(written, list) and len(value) == len(written)
 
 
-def members_of(value: Any, written: Body) -> dict[str, Any]:
-    """Return the parts of a model or a dict, by their names in its JSON."""
+def class_of(value: object) -> type:
+    """Return a model's class, or `dict` for any other value."""
+    return type(value) if is_model_class(type(value)) else dict
+
+
+def members_of(value: Any, written: Any) -> dict[Any, Any]:
+    """Return the parts of a model, a dict or a collection, by their names or indexes in its JSON."""
+    if is_collection(value, written):
+        return dict(enumerate(value))
+    if not isinstance(written, dict):
+        return {}
+
     if is_model_class(type(value)):
-        return describe(type(value)).written_as(written).members(value)
+        fields = [field for field in describe(type(value)).written_as(written).fields if field.name in written]
+        if is_dataclass(value):
+            return {field.name: getattr(value, field.attribute, None) for field in fields}
+        # Reading a deprecated field as an attribute would warn.
+        return {field.name: vars(value).get(field.attribute) for field in fields}
+
     if not isinstance(value, Mapping):
         return {}
     if value.keys() <= written.keys():
         return dict(value)
     return dict(zip(written, value.values(), strict=False))  # JSON has turned the keys into strings.
+
+
+def objects_in(value: Any, written: Any, path: Path = ()) -> Iterator[tuple[Path, Any, dict[str, Any]]]:
+    """Yield each model and dict in a value, with its path and its JSON."""
+    value = unwrapped(value)
+    if isinstance(written, dict):
+        path = (*path, class_of(value))
+        yield path, value, written
+
+    for key, member in members_of(value, written).items():
+        if isinstance(written[key], dict | list):
+            yield from objects_in(member, written[key], path if isinstance(written, list) else (*path, key))
 
 
 def _describe(kind: Any) -> ModelClass:

@@ -14,7 +14,7 @@ from typing import Any
 
 from ...storage.serialization import to_json
 from ...storage.store import Body
-from .classes import ModelClass, describe, is_collection, is_model_class, members_of, unwrapped
+from .classes import ModelClass, describe, is_model_class, objects_in
 
 type _Path = tuple[str, ...]
 
@@ -64,13 +64,16 @@ def _passed_on(model_class: ModelClass, stored: Body) -> Body | None:
     # A dataclass does not record which of its fields are defaults, but a generated one differs at the next read.
     _remove_differences(passed, _json_of(model_class.parse(stored, extra="allow"), with_defaults=False))
 
-    extras = {name: _add_extras(member, passed.get(name)) for name, member in members_of(model, passed).items()}
-    names = {name for added in extras.values() for name, _ in added}
+    extras = [(path, body, _extras_of(value)) for path, value, body in objects_in(model, passed)]
+    names = {name for _, _, fields in extras for name in fields}
     originals = {(name, repr(value)) for name, value in _entries(stored) if name in names}
-    for name, added in extras.items():
-        if not added <= originals:
-            passed[name] = stored.get(name)  # A validator has altered undeclared fields, which must stay as they are.
-    return _extras_of(model) | passed
+    for path, body, fields in extras:
+        body.update(fields | body)
+        if len(path) > 1 and not originals.issuperset((name, repr(value)) for name, value in fields.items()):
+            # A validator has altered undeclared fields, which must stay as they are.
+            outermost = str(path[1])
+            passed[outermost] = stored.get(outermost)
+    return passed
 
 
 def _json_of(model: Any, *, with_defaults: bool) -> dict[str, Any] | None:
@@ -99,22 +102,6 @@ def _remove_differences(value: object, other: object) -> None:
                 _remove_differences(member, other.get(name))
             elif member != other.get(name):
                 del value[name]
-
-
-def _add_extras(value: Any, written: Any) -> set[tuple[str, str]]:
-    """Add the undeclared fields of the models in a value to its JSON, and return their names and representations."""
-    value = unwrapped(value)
-    added: set[tuple[str, str]] = set()
-    if is_collection(value, written):
-        added.update(*map(_add_extras, value, written))
-    elif isinstance(written, dict):
-        for name, member in members_of(value, written).items():
-            if isinstance(written.get(name), dict | list):
-                added |= _add_extras(member, written[name])
-        for name, extra in _extras_of(value).items():
-            written.setdefault(name, extra)
-            added.add((name, repr(extra)))
-    return added
 
 
 def _extras_of(value: object) -> dict[str, Any]:

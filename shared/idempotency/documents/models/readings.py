@@ -8,6 +8,7 @@ A reading depends on the written classes, and not on a written value. So the ite
 be looked up by their readings.
 """
 
+from collections import defaultdict
 from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping
 from contextlib import suppress
 from datetime import date, datetime, time
@@ -19,12 +20,14 @@ from uuid import UUID
 
 from ...storage.serialization import to_json
 from ...storage.store import Body
-from .classes import ModelClass, describe, is_collection, is_model_class, is_root, members_of, unwrapped
+from .classes import ModelClass, describe, is_model_class, is_root, members_of, unwrapped
 from .hints import Unresolved, parts_of
 from .migrations import migrated
 
 type Ignored = frozenset["Slot"]
 """The fields that a comparison leaves out, because a stored value lacks them and their defaults are generated."""
+type _Value = tuple[Any, Any]
+"""A written value and its JSON."""
 
 _PARSERS: dict[type, Callable[[str], object]] = {
     datetime: datetime.fromisoformat,
@@ -45,15 +48,14 @@ class _Fit(IntEnum):
 class Slot:
     """A position in the written document, such as `lines[*].product`, with all the values that are written there."""
 
-    def __init__(self, values: list[Any], written: list[Any], hints: Iterable[object] = ()) -> None:
-        roots = set(filter(is_root, set(map(type, values))))
-        self._values = list(map(unwrapped, values)) if roots else values
-        self._written = written
+    def __init__(self, values: list[_Value], hints: Iterable[object] = ()) -> None:
+        roots = set(filter(is_root, {type(value) for value, _ in values}))
+        self._values = [(unwrapped(value), written) for value, written in values] if roots else values
         self._hints = [*hints, *roots]
         self._children: dict[str | None, Slot] = {}
         self._readings: dict[tuple[type, int], Reading] = {}
 
-        examples = dict(zip(map(type, self._values), written, strict=True))
+        examples = {type(value): written for value, written in self._values}
         self.classes = {
             kind: describe(kind).written_as(example)
             for kind, example in examples.items()
@@ -78,7 +80,11 @@ class Slot:
     @property
     def only_class(self) -> ModelClass | None:
         """The class of all written values, if the annotations allow no other."""
-        if set(map(type, self._values)) != set(self.annotated) or len(self.annotated) != 1 or not self.is_resolved:
+        if (
+            {type(value) for value, _ in self._values} != set(self.annotated)
+            or len(self.annotated) != 1
+            or not self.is_resolved
+        ):
             return None
         return self.classes.get(self.annotated[0])
 
@@ -92,30 +98,17 @@ class Slot:
         """Return the position of a model's field. The items of lists and the values of dicts share one position."""
         name = name if name in self._field_names else None
         if name not in self._children:
-            self._children[name] = self._items() if name is None else self._member(name)
+            hints = [field.hint for field in self._fields if field.name == name]
+            self._children[name] = Slot(self._members[name], hints or self._hints)
         return self._children[name]
 
-    def _member(self, name: str) -> "Slot":
-        values = []
-        written = []
-        for value, body in zip(self._values, self._written, strict=True):
-            if type(value) in self.classes and isinstance(body, dict) and name in body:
-                values.append(self.classes[type(value)].members(value).get(name))
-                written.append(body[name])
-        return Slot(values, written, [field.hint for field in self._fields if field.name == name])
-
-    def _items(self) -> "Slot":
-        values: list[Any] = []
-        written: list[Any] = []
-        for value, body in zip(self._values, self._written, strict=True):
-            if is_collection(value, body):
-                values += value
-                written += body
-            elif isinstance(value, Mapping) and isinstance(body, dict):
-                members = members_of(value, body)
-                values += members.values()
-                written += (body[name] for name in members)
-        return Slot(values, written, self._hints)
+    @cached_property
+    def _members(self) -> dict[str | None, list[_Value]]:
+        members = defaultdict(list)
+        for value, written in self._values:
+            for key, member in members_of(value, written).items():
+                members[key if key in self._field_names else None].append((member, written[key]))
+        return members
 
     def read(self, kind: type, stored: Body) -> "Reading":
         key = (kind, id(stored))  # The reading keeps `stored` alive, so no other value gets its id.
@@ -139,7 +132,7 @@ class Slot:
     def as_plain_value(self, stored: Any) -> Any:
         """Return the reading of a stored value that is no model itself, although it can hold models."""
         if isinstance(stored, dict):
-            return {name: self.child().as_written(member) for name, member in stored.items()}
+            return {name: self.child(name).as_written(member) for name, member in stored.items()}
         if isinstance(stored, list):
             return list(map(self.child().as_written, stored))
 
