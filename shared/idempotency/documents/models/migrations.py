@@ -27,8 +27,11 @@ def migrated(model_class: ModelClass, stored: Body) -> Body:
     if not model_class.converts_members or (passed := _passed_on(model_class, stored)) is None:
         return stored
 
-    removed_from = {path[:-1] for path in _paths(stored) - _paths(passed)}
-    probed = _with_probes(stored, {path for path in removed_from if not path or path[0] in passed})
+    removed_from = {path for path, _ in _count_fields(stored) - _count_fields(passed)}
+    probed = to_json(stored)
+    for path, body in _objects(probed):
+        if path in removed_from and (not path or path[0] in passed):
+            body[_PROBE] = _PROBE
     passed_probes = (_passed_on(model_class, probed) or {}) if removed_from else passed
 
     result = dict(stored)
@@ -62,11 +65,15 @@ def _passed_on(model_class: ModelClass, stored: Body) -> Body | None:
         return None
 
     # A dataclass does not record which of its fields are defaults, but a generated one differs at the next read.
-    _remove_differences(passed, _json_of(model_class.parse(stored, extra="allow"), with_defaults=False))
+    repeated = _json_of(model_class.parse(stored, extra="allow"), with_defaults=False)
+    for (_, body), (_, other) in zip(_objects(passed), _objects(repeated), strict=False):
+        for name, value in list(body.items()):
+            if not isinstance(value, dict | list) and value != other.get(name):
+                del body[name]
 
     extras = [(path, body, _extras_of(value)) for path, value, body in objects_in(model, passed)]
     names = {name for _, _, fields in extras for name in fields}
-    originals = {(name, repr(value)) for name, value in _entries(stored) if name in names}
+    originals = {(name, repr(value)) for _, body in _objects(stored) for name, value in body.items() if name in names}
     for path, body, fields in extras:
         body.update(fields | body)
         if len(path) > 1 and not originals.issuperset((name, repr(value)) for name, value in fields.items()):
@@ -89,21 +96,6 @@ def _json_of(model: Any, *, with_defaults: bool) -> dict[str, Any] | None:
     return written if isinstance(written, dict) else None
 
 
-def _remove_differences(value: object, other: object) -> None:
-    """Remove each plain field of a JSON value that is different in another one."""
-    if value == other:
-        return
-    if isinstance(value, list) and isinstance(other, list):
-        for item, other_item in zip(value, other, strict=False):
-            _remove_differences(item, other_item)
-    elif isinstance(value, dict) and isinstance(other, dict):
-        for name, member in list(value.items()):
-            if isinstance(member, dict | list):
-                _remove_differences(member, other.get(name))
-            elif member != other.get(name):
-                del value[name]
-
-
 def _extras_of(value: object) -> dict[str, Any]:
     if not is_model_class(type(value)):
         return {}
@@ -114,36 +106,21 @@ def _extras_of(value: object) -> dict[str, Any]:
     return {name: to_json(extra) for name, extra in getattr(value, "__dict__", {}).items() if name not in attributes}
 
 
-def _with_probes(value: Any, paths: set[_Path], path: _Path = ()) -> Any:
-    """Return a copy with a probe in each object at one of the paths."""
-    if isinstance(value, list):
-        return [_with_probes(item, paths, path) for item in value]
-    if not isinstance(value, dict):
-        return value
-
-    copy = {name: _with_probes(member, paths, (*path, name)) for name, member in value.items()}
-    return copy | {_PROBE: _PROBE} if path in paths else copy
+def _count_fields(value: object) -> Counter[tuple[_Path, str]]:
+    return Counter((path, name) for path, body in _objects(value) for name in body)
 
 
 def _count_probes(value: object) -> int:
-    return sum(name == _PROBE for name, _ in _entries(value))
+    return sum(_PROBE in body for _, body in _objects(value))
 
 
-def _paths(value: object) -> Counter[_Path]:
-    return Counter(path for path, _ in _walk(value, ()))
-
-
-def _entries(value: object) -> Iterator[tuple[str, object]]:
-    return ((path[-1], member) for path, member in _walk(value, ()))
-
-
-def _walk(value: object, path: _Path) -> Iterator[tuple[_Path, object]]:
-    """Yield the path and the value of each field in a JSON value. The items of a list share a path."""
+def _objects(value: object, path: _Path = ()) -> Iterator[tuple[_Path, dict[str, Any]]]:
+    """Yield each object in a JSON value, with the names that lead to it."""
     if isinstance(value, list):
         for item in value:
-            yield from _walk(item, path)
+            yield from _objects(item, path)
     elif isinstance(value, dict):
+        yield path, value
         for name, member in value.items():
-            yield (*path, name), member
             if isinstance(member, dict | list):
-                yield from _walk(member, (*path, name))
+                yield from _objects(member, (*path, name))
