@@ -13,7 +13,6 @@ from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping
 from contextlib import suppress
 from datetime import date, datetime, time
 from decimal import Decimal
-from enum import IntEnum
 from functools import cached_property
 from typing import Any
 from uuid import UUID
@@ -38,13 +37,6 @@ _PARSERS: dict[type, Callable[[str], object]] = {
 }
 
 
-class _Fit(IntEnum):
-    NONE = 0
-    NAMES_ONLY = 1
-    """The value has the required fields and the tags, but pydantic rejects it."""
-    VALID = 2
-
-
 class Slot:
     """A position in the written document, such as `lines[*].product`, with all the values that are written there."""
 
@@ -66,33 +58,15 @@ class Slot:
         self._fields = [field for model_class in self.classes.values() for field in model_class.fields]
         self._field_names = {field.name for field in self._fields}
 
-    @cached_property
-    def annotated(self) -> list[type]:
-        """The model classes that the annotations of this position name."""
-        return list(dict.fromkeys(filter(is_model_class, self._annotation_parts)))
-
-    @cached_property
-    def is_resolved(self) -> bool:
-        """Whether the annotations name no unknown class, which a stored value might belong to."""
-        unknown = {part.__name__ for part in self._annotation_parts if issubclass(part, Unresolved)}
-        return unknown <= {kind.__name__ for kind in self.classes}
-
-    @property
-    def only_class(self) -> ModelClass | None:
-        """The class of all written values, if the annotations allow no other."""
-        if (
-            {type(value) for value, _ in self._values} != set(self.annotated)
-            or len(self.annotated) != 1
-            or not self.is_resolved
-        ):
-            return None
-        return self.classes.get(self.annotated[0])
-
-    @cached_property
-    def _annotation_parts(self) -> list[type]:
-        parts = [part for hint in self._hints for part in parts_of(hint) if isinstance(part, type)]
+        # A name that its module does not define can stand for a written class.
         by_name = {kind.__name__: kind for kind in self.classes}
-        return [by_name.get(part.__name__, part) if issubclass(part, Unresolved) else part for part in parts]
+        parts = [part for hint in self._hints for part in parts_of(hint) if isinstance(part, type)]
+        named = [by_name.get(part.__name__, part) if issubclass(part, Unresolved) else part for part in parts]
+        self.annotated = set(filter(is_model_class, named))
+        self.is_resolved = not any(issubclass(kind, Unresolved) for kind in named)
+
+        is_one_class = len(examples) == 1 and examples.keys() == self.annotated and self.is_resolved
+        self.only_class = next(iter(self.classes.values()), None) if is_one_class else None
 
     def child(self, name: str | None = None) -> "Slot":
         """Return the position of a model's field. The items of lists and the values of dicts share one position."""
@@ -216,15 +190,15 @@ class Reading:
         return self.model_class.lacks_required_field(self._stored) and not self.is_parsed
 
     @cached_property
-    def rank(self) -> tuple[_Fit, int]:
-        """How well the class fits. As in pydantic's unions, the class that declares more of the fields wins."""
-        if self.is_parsed:
-            fit = _Fit.VALID
-        elif self.model_class.lacks_required_field(self._stored) or self.model_class.has_other_tag(self._stored):
-            return _Fit.NONE, 0
-        else:
-            fit = _Fit.NAMES_ONLY if self.model_class.is_pydantic else _Fit.VALID
-        return fit, len(self.own_fields.keys() & self.model_class.names)
+    def rank(self) -> tuple[bool, int]:
+        """How well the class fits. As in pydantic's unions, the valid class that declares more of the fields wins."""
+        model_class = self.model_class
+        if not self.is_parsed and (
+            model_class.lacks_required_field(self._stored) or model_class.has_other_tag(self._stored)
+        ):
+            return False, -1
+        is_valid = self.is_parsed or not model_class.is_pydantic
+        return is_valid, len(self.own_fields.keys() & model_class.names)
 
     @cached_property
     def as_written(self) -> Any:
