@@ -107,8 +107,13 @@ class ModelClass:
         return replace(self, fields=fields, names=self.names.union(written))
 
 
-def is_model_class(kind: object) -> bool:
-    return isinstance(kind, type) and (is_dataclass(kind) or hasattr(kind, "model_fields")) and not is_root(kind)
+def _cached[T](function: Callable[[Any], T]) -> Callable[[type], T]:
+    return lru_cache(maxsize=256)(function)  # Bounded, because a handler can define a new class on every call.
+
+
+@_cached
+def is_model_class(kind: type) -> bool:
+    return (is_dataclass(kind) or hasattr(kind, "model_fields")) and not is_root(kind)
 
 
 def is_root(kind: type) -> bool:
@@ -127,24 +132,17 @@ def is_collection(value: object, written: object) -> bool:
     return isinstance(value, _COLLECTIONS) and isinstance(written, list) and len(value) == len(written)
 
 
-def class_of(value: object) -> type:
-    """Return a model's class, or `dict` for any other value."""
-    return type(value) if is_model_class(type(value)) else dict
-
-
 def members_of(value: Any, written: Any) -> dict[Any, Any]:
     """Return the parts of a model, a dict or a collection, by their names or indexes in its JSON."""
-    if is_collection(value, written):
-        return dict(enumerate(value))
     if not isinstance(written, dict):
-        return {}
+        return dict(enumerate(value)) if is_collection(value, written) else {}
 
     if is_model_class(type(value)):
         fields = [field for field in describe(type(value)).written_as(written).fields if field.name in written]
-        if is_dataclass(value):
-            return {field.name: getattr(value, field.attribute, None) for field in fields}
-        # Reading a deprecated field as an attribute would warn.
-        return {field.name: vars(value).get(field.attribute) for field in fields}
+        if hasattr(value, "model_fields_set"):
+            values = vars(value)  # Reading a deprecated field as an attribute would warn.
+            return {field.name: values.get(field.attribute) for field in fields}
+        return {field.name: getattr(value, field.attribute, None) for field in fields}
 
     if not isinstance(value, Mapping):
         return {}
@@ -157,7 +155,7 @@ def objects_in(value: Any, written: Any, path: Path = ()) -> Iterator[tuple[Path
     """Yield each model and dict in a value, with its path and its JSON."""
     value = unwrapped(value)
     if isinstance(written, dict):
-        path = (*path, class_of(value))
+        path = (*path, type(value) if is_model_class(type(value)) else dict)
         yield path, value, written
 
     for key, member in members_of(value, written).items():
@@ -165,7 +163,8 @@ def objects_in(value: Any, written: Any, path: Path = ()) -> Iterator[tuple[Path
             yield from objects_in(member, written[key], path if isinstance(written, list) else (*path, key))
 
 
-def _describe(kind: Any) -> ModelClass:
+@_cached
+def describe(kind: Any) -> ModelClass:
     config = getattr(kind, "model_config", {})
     infos = getattr(kind, "__pydantic_fields__", {})
     if is_dataclass(kind) and "__pydantic_fields__" not in vars(kind):
@@ -197,10 +196,6 @@ def _describe(kind: Any) -> ModelClass:
         converts_members=bool(of_model or of_fields or any(map(_converts, annotations))),
         converts_input=bool(alias_paths) or any(validator.info.mode != "after" for validator in of_model),
     )
-
-
-describe: Callable[[type], ModelClass] = lru_cache(maxsize=256)(_describe)
-"""Bounded, because a handler can define a new class on every call."""
 
 
 def _dataclass_field(kind: type, field: dataclasses.Field[Any]) -> Field:
@@ -241,7 +236,7 @@ def _default(constant: object, factory: Any, hint: object) -> Callable[[], objec
     """Return a function for a default that is always the same. A function's result is so only if it is a collection."""
     if constant is not MISSING:
         return lambda: constant
-    if is_model_class(factory):
+    if isinstance(factory, type) and is_model_class(factory):
         return None if any(field.is_generated for field in describe(factory).fields) else factory
 
     is_repeatable = isinstance(factory, type) or (get_origin(hint) or hint) in (dict, *_COLLECTIONS)
