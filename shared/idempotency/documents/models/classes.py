@@ -5,6 +5,7 @@ from collections import deque
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import MISSING, dataclass, is_dataclass, replace
 from functools import lru_cache
+from inspect import get_annotations
 from typing import Any, get_origin
 
 from ...storage.serialization import to_json
@@ -199,7 +200,8 @@ def describe(kind: Any) -> ModelClass:
 
 
 def _dataclass_field(kind: type, field: dataclasses.Field[Any]) -> Field:
-    hint = resolved_hint(kind, field)
+    owner = next((base for base in kind.__mro__ if field.name in get_annotations(base)), kind)
+    hint = resolved_hint(owner, field.type, field.default)
     return Field(
         attribute=field.name,
         name=field.name,

@@ -2,12 +2,14 @@
 
 import sys
 from collections.abc import Iterator
-from dataclasses import Field
-from inspect import get_annotations
-from types import GenericAlias, SimpleNamespace, UnionType
-from typing import Annotated, Any, Literal, TypeAliasType, Union, get_args, get_origin, get_type_hints
+from types import GenericAlias, NoneType, SimpleNamespace
+from typing import Any, Literal, TypeVar, get_args, get_origin, get_type_hints
 
 from ...storage.serialization import to_json
+
+_UNIONS = {"Union", "UnionType", "Optional"}
+_QUALIFIERS = {"Annotated", "Final", "Required", "NotRequired", "ReadOnly"}
+"""These go by name, because `typing_extensions` has its own."""
 
 
 class Unresolved:
@@ -17,17 +19,16 @@ class Unresolved:
         return GenericAlias(cls, arguments)
 
 
-def resolved_hint(kind: type, field: Field[Any]) -> object:
-    """Return the annotation of a dataclass's field, with its strings evaluated."""
-    owner = next((base for base in kind.__mro__ if field.name in get_annotations(base)), kind)
+def resolved_hint(owner: type, annotation: object, default: object = None) -> object:
+    """Return the annotation of a field that `owner` declares, with its strings evaluated."""
     module_names = getattr(sys.modules.get(owner.__module__), "__dict__", {})
-    local_names: dict[str, object] = {known.__name__: known for known in (type(field.default), owner)}
+    local_names: dict[str, object] = {known.__name__: known for known in (type(default), owner)}
     local_names |= {parameter.__name__: parameter for parameter in owner.__type_params__}
 
-    annotated = SimpleNamespace(__annotations__={field.name: field.type})
+    annotated = SimpleNamespace(__annotations__={"field": annotation})
     while True:
         try:
-            return get_type_hints(annotated, module_names, local_names, include_extras=True)[field.name]
+            return get_type_hints(annotated, module_names, local_names, include_extras=True)["field"]
         except NameError as error:
             if not error.name or error.name in local_names:
                 return Unresolved
@@ -36,38 +37,50 @@ def resolved_hint(kind: type, field: Field[Any]) -> object:
             return Unresolved
 
 
+def alternatives(hint: Any) -> list[Any]:
+    """Return the types that an annotation allows, without the unions, qualifiers and aliases around them."""
+    if (definition := _definition(hint)) is not None:
+        return alternatives(definition)
+
+    name = getattr(get_origin(hint), "__name__", None)
+    if name in _QUALIFIERS:
+        return alternatives(get_args(hint)[0])
+    if name in _UNIONS:
+        return [option for member in get_args(hint) for option in alternatives(member)]
+    return [hint]
+
+
 def parts_of(hint: Any, expanded: tuple[object, ...] = ()) -> Iterator[Any]:
-    """Yield an annotation and all that it mentions, looking through type aliases and root models."""
-    if any(hint is outer for outer in expanded):
-        return
-    yield hint
-
-    inner = list(get_args(hint))
-    if isinstance(alias := get_origin(hint) or hint, TypeAliasType):
-        inner.append(alias.__value__)
-    elif isinstance(hint, type) and getattr(hint, "__pydantic_root_model__", False):
-        inner.append(hint.model_fields["root"].annotation)  # type: ignore[attr-defined]
-
-    for part in inner:
-        yield from parts_of(part, (*expanded, hint))
+    """Yield an annotation and all that it mentions at any depth, apart from the fields of classes."""
+    if hint is not None and hint not in expanded:
+        yield hint
+        for part in (*get_args(hint), _definition(hint)):
+            yield from parts_of(part, (*expanded, hint))
 
 
 def tags_of(hint: Any) -> list[object] | None:
     """Return the JSON values that a `Literal` annotation allows, or None if the annotation allows others too."""
-    origin = get_origin(hint)
-    if origin is Literal:
-        return [to_json(tag) for tag in get_args(hint)]
-    if origin is Annotated:
-        return tags_of(get_args(hint)[0])
-    if isinstance(hint, TypeAliasType):
-        return tags_of(hint.__value__)
-    if origin not in (Union, UnionType):
+    options = alternatives(hint)
+    if any(get_origin(option) is not Literal and option is not NoneType for option in options):
         return None
+    return [to_json(tag) for option in options for tag in get_args(option) or [None]]
 
-    tags: list[object] = []
-    for member in get_args(hint):
-        allowed = [None] if member is type(None) else tags_of(member)
-        if allowed is None:
-            return None
-        tags += allowed
-    return tags
+
+def _definition(hint: Any) -> Any:
+    """Return the annotation that a type alias, a `NewType` or a root model stands for, or None."""
+    origin = get_origin(hint) or hint
+    if getattr(origin, "__pydantic_root_model__", False):
+        return origin.model_fields["root"].annotation
+    if hasattr(origin, "__value__"):
+        return with_arguments(origin.__value__, hint)
+    return getattr(origin, "__supertype__", None)
+
+
+def with_arguments(hint: Any, generic: object) -> Any:
+    """Return an annotation with its type variables replaced by the arguments of a generic, such as `Page[Line]`."""
+    arguments = dict(zip(getattr(get_origin(generic), "__parameters__", ()), get_args(generic), strict=False))
+    if isinstance(hint, TypeVar):
+        return arguments.get(hint, hint)
+    if arguments and get_origin(hint) and hint.__parameters__:
+        return hint[tuple(arguments.get(parameter, parameter) for parameter in hint.__parameters__)]
+    return hint

@@ -14,13 +14,13 @@ from contextlib import suppress
 from datetime import date, datetime, time
 from decimal import Decimal
 from functools import cached_property
-from typing import Any
+from typing import Any, get_args, get_origin
 from uuid import UUID
 
 from ...storage.serialization import to_json
 from ...storage.store import Body
 from .classes import ModelClass, describe, is_model_class, is_root, members_of, unwrapped
-from .hints import Unresolved, parts_of
+from .hints import Unresolved, alternatives, with_arguments
 from .migrations import migrated
 
 type Ignored = frozenset["Slot"]
@@ -43,7 +43,7 @@ class Slot:
     def __init__(self, values: list[_Value], hints: Iterable[object] = ()) -> None:
         roots = set(filter(is_root, {type(value) for value, _ in values}))
         self._values = [(unwrapped(value), written) for value, written in values] if roots else values
-        self._hints = [*hints, *roots]
+        self._options = [option for hint in (*hints, *roots) for option in alternatives(hint)]
         self._children: dict[str | None, Slot] = {}
         self._readings: dict[tuple[type, int], Reading] = {}
 
@@ -60,8 +60,8 @@ class Slot:
 
         # A name that its module does not define can stand for a written class.
         by_name = {kind.__name__: kind for kind in self.classes}
-        parts = [part for hint in self._hints for part in parts_of(hint) if isinstance(part, type)]
-        named = [by_name.get(part.__name__, part) if issubclass(part, Unresolved) else part for part in parts]
+        kinds = [kind for option in self._options if isinstance(kind := get_origin(option) or option, type)]
+        named = [by_name.get(kind.__name__, kind) if issubclass(kind, Unresolved) else kind for kind in kinds]
         self.annotated = set(filter(is_model_class, named))
         self.is_resolved = not any(issubclass(kind, Unresolved) for kind in named)
 
@@ -72,9 +72,21 @@ class Slot:
         """Return the position of a model's field. The items of lists and the values of dicts share one position."""
         name = name if name in self._field_names else None
         if name not in self._children:
-            hints = [field.hint for field in self._fields if field.name == name]
-            self._children[name] = Slot(self._members[name], hints or self._hints)
+            self._children[name] = Slot(self._members[name], self._hints_for(name))
         return self._children[name]
+
+    def _hints_for(self, name: str | None) -> Iterator[object]:
+        generics = {get_origin(option): option for option in self._options}
+        for kind, model_class in self.classes.items():
+            fields = (field for field in model_class.fields if field.name == name)
+            yield from (with_arguments(field.hint, generics.get(kind)) for field in fields)
+
+        if name is None or self.has_dicts:
+            for option in self._options:
+                if isinstance(option, type) and issubclass(option, Unresolved):
+                    yield Unresolved  # It may be an alias of a collection.
+                elif get_origin(option) not in self.annotated:
+                    yield from get_args(option)
 
     @cached_property
     def _members(self) -> dict[str | None, list[_Value]]:

@@ -155,6 +155,7 @@ def test_the_same_class_of_a_union_keeps_its_fields(document, annotate, wrap, ad
 
 
 type Location = PlainAddress | PlainRegion
+type Many[T] = list[T]
 
 
 @dataclass
@@ -167,9 +168,10 @@ class WithStrings:
     [
         WithStrings([PlainRegion("Leeds")]),
         in_dataclass(list[Location], [PlainRegion("Leeds")]),
+        in_dataclass(Many[Location], [PlainRegion("Leeds")]),
         in_model(RootModel[list[Address | Region]], [Region(city="Leeds")]),
     ],
-    ids=["a string", "a type alias", "a root model"],
+    ids=["a string", "a type alias", "a generic alias", "a root model"],
 )
 def test_a_union_is_found_behind_another_annotation(written):
     assert merged(written, {"part": [HIGH_STREET]}) == {"part": [{"city": "Leeds"}]}
@@ -178,6 +180,20 @@ def test_a_union_is_found_behind_another_annotation(written):
 def test_a_union_with_an_unknown_class_passes_on_no_fields():
     with pytest.raises(LikelyMistake, match=r"\['street'\]"):
         merged(in_dataclass("Unknown | PlainRegion", PlainRegion("Leeds")), {"part": HIGH_STREET})
+
+
+def test_an_item_of_an_unknown_collection_inherits_no_fields():
+    with pytest.raises(LikelyMistake, match=r"\['street'\]"):
+        merged(in_dataclass("Unknown", [PlainRegion("Leeds")]), {"part": [HIGH_STREET]})
+
+
+def test_a_union_is_found_in_the_argument_of_a_generic_dataclass():
+    @dataclass
+    class Box[T]:
+        items: list[T]
+
+    written = in_dataclass(Box[Location], Box([PlainRegion("Leeds")]))
+    assert merged(written, {"part": {"items": [HIGH_STREET]}}) == {"part": {"items": [{"city": "Leeds"}]}}
 
 
 def test_a_string_annotation_can_name_the_written_class_although_its_module_does_not():
