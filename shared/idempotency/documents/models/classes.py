@@ -4,7 +4,7 @@ import dataclasses
 from collections import deque
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import MISSING, dataclass, is_dataclass, replace
-from functools import lru_cache
+from functools import cached_property, lru_cache
 from inspect import get_annotations
 from typing import Any, get_origin
 
@@ -12,30 +12,37 @@ from ...storage.serialization import to_json
 from ...storage.store import Body
 from .hints import parts_of, resolved_hint, tags_of
 
+type Config = Mapping[str, Any]
+type Value = tuple[Any, Any]
+"""A written value and its JSON."""
 type Path = tuple[type | str, ...]
 """The classes and names that lead to an object, ending in its class. The items of a list share a path."""
 
 _COLLECTIONS = (list, tuple, set, frozenset, deque)
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True)
 class Field:
     attribute: str
     name: str
     """The name under which the field is written."""
-    aliases: tuple[str, ...]
-    """The names under which it is read."""
     hint: object
-    tags: list[object] | None
-    """The values that a `Literal` field allows."""
     is_required: bool
-    default: Callable[[], object] | None
+    aliases: tuple[str, ...] = ()
+    """The names under which it is read."""
+    default: Callable[[], object] | None = None
     """Returns the default. It is None if there is none, or if the default is generated."""
+    may_be_absent: bool = False
+    """Whether it is an optional key of a TypedDict, which has no default."""
+
+    @cached_property
+    def tags(self) -> list[object] | None:
+        return tags_of(self.hint)
 
     @property
     def is_generated(self) -> bool:
         """Whether the default can differ each time, as a new id or the present time does."""
-        return not self.is_required and self.default is None
+        return not (self.is_required or self.may_be_absent) and self.default is None
 
     def name_in(self, stored: Body) -> str | None:
         if self.name in stored:
@@ -49,14 +56,18 @@ class ModelClass:
     fields: tuple[Field, ...]
     names: frozenset[str]
     """Each name under which the class reads or writes a field, such as a field's name before it was renamed."""
-    alias_paths: Mapping[str, set[object]]
-    """For a name at which an `AliasPath` begins, the keys or indexes inside it that the class reads whole."""
     extra: str | None
     """Pydantic's setting for undeclared fields."""
-    converts_members: bool
+    alias_paths: Mapping[str, set[object]] = dataclasses.field(default_factory=dict)
+    """For a name at which an `AliasPath` begins, the keys or indexes inside it that the class reads whole."""
+    converts_members: bool = False
     """Whether the class can read a nested value in another way than that value's own class would."""
-    converts_input: bool
+    converts_input: bool = False
     """Whether undeclared fields can affect what the class reads, through a validator or an `AliasPath`."""
+    is_dict: bool = False
+    """Whether it is a TypedDict."""
+    may_hold_unknown_keys: bool = False
+    """Whether a handler can have removed an unknown key of a TypedDict on purpose."""
 
     @property
     def is_pydantic(self) -> bool:
@@ -117,6 +128,10 @@ def is_model_class(kind: type) -> bool:
     return (is_dataclass(kind) or hasattr(kind, "model_fields")) and not is_root(kind)
 
 
+def is_typed_dict(kind: type) -> bool:
+    return hasattr(kind, "__required_keys__")  # `typing.is_typeddict` misses those of `typing_extensions`.
+
+
 def is_root(kind: type) -> bool:
     return getattr(kind, "__pydantic_root_model__", False)
 
@@ -147,9 +162,9 @@ def members_of(value: Any, written: Any) -> dict[Any, Any]:
 
     if not isinstance(value, Mapping):
         return {}
-    if value.keys() <= written.keys():
-        return dict(value)
-    return dict(zip(written, value.values(), strict=False))  # JSON has turned the keys into strings.
+    if value.keys() <= written.keys() or written.keys() <= value.keys():
+        return {name: value[name] for name in written if name in value}
+    return dict(zip(written, value.values(), strict=False))  # The keys have become strings or aliases.
 
 
 def objects_in(value: Any, written: Any, path: Path = ()) -> Iterator[tuple[Path, Any, dict[str, Any]]]:
@@ -172,7 +187,7 @@ def describe(kind: Any) -> ModelClass:
         fields = [_dataclass_field(kind, field) for field in dataclasses.fields(kind)]  # type: ignore[arg-type]
     else:
         reads_names = bool(config.get("validate_by_name") or config.get("populate_by_name") or is_dataclass(kind))
-        fields = [_pydantic_field(attribute, info, reads_names) for attribute, info in infos.items()]
+        fields = [pydantic_field(attribute, info, reads_names) for attribute, info in infos.items()]
 
     names = {name for field in fields for name in (field.name, *field.aliases)}
     names |= {info.alias or name for name, info in getattr(kind, "model_computed_fields", {}).items()}
@@ -199,21 +214,27 @@ def describe(kind: Any) -> ModelClass:
     )
 
 
+def config_of(kind: type, outer_config: Config) -> Config:
+    """Return a class's pydantic settings. A plain dataclass or a TypedDict without any has those of its outer model."""
+    # A TypedDict inherits no attributes, but pydantic looks in its bases.
+    for base in reversed(getattr(kind, "__orig_bases__", ())):
+        outer_config = config_of(base, outer_config)
+    return getattr(kind, "model_config", getattr(kind, "__pydantic_config__", outer_config))
+
+
 def _dataclass_field(kind: type, field: dataclasses.Field[Any]) -> Field:
     owner = next((base for base in kind.__mro__ if field.name in get_annotations(base)), kind)
     hint = resolved_hint(owner, field.type, field.default)
     return Field(
         attribute=field.name,
         name=field.name,
-        aliases=(),
         hint=hint,
-        tags=tags_of(hint),
         is_required=field.init and field.default is MISSING and field.default_factory is MISSING,
         default=_default(field.default, field.default_factory, hint) if field.init else None,
     )
 
 
-def _pydantic_field(attribute: str, info: Any, reads_names: bool) -> Field:
+def pydantic_field(attribute: str, info: Any, reads_names: bool) -> Field:
     aliases = [first for first, *rest in _paths_of(attribute, info) if not rest]
     has_constant = not info.is_required() and info.default_factory is None
     factory = None if info.default_factory_takes_validated_data else info.default_factory
@@ -222,7 +243,6 @@ def _pydantic_field(attribute: str, info: Any, reads_names: bool) -> Field:
         name=info.serialization_alias or attribute,
         aliases=(*aliases, attribute) if reads_names else tuple(aliases),
         hint=info.annotation,
-        tags=tags_of(info.annotation),
         is_required=info.is_required(),
         default=_default(info.default if has_constant else MISSING, factory, info.annotation),
     )
@@ -246,7 +266,7 @@ def _default(constant: object, factory: Any, hint: object) -> Callable[[], objec
 
 
 def _converts(annotation: object) -> bool:
-    """Recognise `BeforeValidator` and its relatives, and a plain dataclass, whose fields the outer model converts."""
-    if isinstance(annotation, type):
-        return is_dataclass(annotation) and not hasattr(annotation, "__pydantic_validator__")
+    """Recognise `BeforeValidator` and its relatives, and a plain class whose fields the outer model converts."""
+    if isinstance(kind := get_origin(annotation) or annotation, type):
+        return is_typed_dict(kind) or (is_dataclass(kind) and not hasattr(kind, "__pydantic_validator__"))
     return hasattr(annotation, "__get_pydantic_core_schema__") and "func" in dir(annotation)

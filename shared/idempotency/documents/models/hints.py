@@ -1,7 +1,7 @@
 """Reads the type annotation of a model's field."""
 
 import sys
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from types import GenericAlias, NoneType, SimpleNamespace
 from typing import Any, Literal, TypeVar, get_args, get_origin, get_type_hints
 
@@ -48,6 +48,17 @@ def alternatives(hint: Any) -> list[Any]:
     if name in _UNIONS:
         return [option for member in get_args(hint) for option in alternatives(member)]
     return [hint]
+
+
+def classes_of(options: Iterable[Any], known: Iterable[type]) -> list[type]:
+    """Return the class of each alternative. An unresolved name stands for the known class that has this name."""
+    by_name = {kind.__name__: kind for kind in known}
+    kinds = [kind for option in options if isinstance(kind := get_origin(option) or option, type)]
+    return [by_name.get(kind.__name__, kind) if is_unresolved(kind) else kind for kind in kinds]
+
+
+def is_unresolved(hint: object) -> bool:
+    return isinstance(hint, type) and issubclass(hint, Unresolved)
 
 
 def parts_of(hint: Any, expanded: tuple[object, ...] = ()) -> Iterator[Any]:

@@ -56,7 +56,8 @@ def _grouped(stored: list[Any], slot: Slot, *, has_plain_items: bool) -> dict[_K
     for index, item in enumerate(stored):
         for reading in slot.readings(item):
             ignored = slot.ignored_for(reading.fields)
-            groups[reading.model_class.kind, ignored, slot.key(reading.as_written, ignored)].append(index)
+            kind = None if reading.model_class.is_dict else reading.model_class.kind
+            groups[kind, ignored, slot.key(reading.as_written, ignored)].append(index)
         if has_plain_items:
             ignored = slot.ignored_for(item)
             groups[None, ignored, slot.key(slot.as_plain_value(item), ignored)].append(index)

@@ -71,7 +71,7 @@ def _passed_on(model_class: ModelClass, stored: Body) -> Body | None:
             if not isinstance(value, dict | list) and value != other.get(name):
                 del body[name]
 
-    extras = [(path, body, _extras_of(value)) for path, value, body in objects_in(model, passed)]
+    extras = [(path, body, _extras_of(value, body)) for path, value, body in objects_in(model, passed)]
     names = {name for _, _, fields in extras for name in fields}
     originals = {(name, repr(value)) for _, body in _objects(stored) for name, value in body.items() if name in names}
     for path, body, fields in extras:
@@ -96,7 +96,9 @@ def _json_of(model: Any, *, with_defaults: bool) -> dict[str, Any] | None:
     return written if isinstance(written, dict) else None
 
 
-def _extras_of(value: object) -> dict[str, Any]:
+def _extras_of(value: object, written: Body) -> dict[str, Any]:
+    if type(value) is dict:  # Pydantic puts the unknown keys of a TypedDict last, and does not write them.
+        return dict(to_json(list(value.items())[len(written) :]))
     if not is_model_class(type(value)):
         return {}
     if not is_dataclass(value):

@@ -19,14 +19,13 @@ from uuid import UUID
 
 from ...storage.serialization import to_json
 from ...storage.store import Body
-from .classes import ModelClass, describe, is_model_class, is_root, members_of, unwrapped
-from .hints import Unresolved, alternatives, with_arguments
+from .classes import Config, ModelClass, Value, config_of, describe, is_model_class, is_root, members_of, unwrapped
+from .hints import Unresolved, alternatives, classes_of, is_unresolved, with_arguments
 from .migrations import migrated
+from .typed_dicts import describe_typed_dicts
 
 type Ignored = frozenset["Slot"]
 """The fields that a comparison leaves out, because a stored value lacks them and their defaults are generated."""
-type _Value = tuple[Any, Any]
-"""A written value and its JSON."""
 
 _PARSERS: dict[type, Callable[[str], object]] = {
     datetime: datetime.fromisoformat,
@@ -40,39 +39,41 @@ _PARSERS: dict[type, Callable[[str], object]] = {
 class Slot:
     """A position in the written document, such as `lines[*].product`, with all the values that are written there."""
 
-    def __init__(self, values: list[_Value], hints: Iterable[object] = ()) -> None:
+    def __init__(self, values: list[Value], hints: Iterable[object] = (), config: Config | None = None) -> None:
         roots = set(filter(is_root, {type(value) for value, _ in values}))
         self._values = [(unwrapped(value), written) for value, written in values] if roots else values
         self._options = [option for hint in (*hints, *roots) for option in alternatives(hint)]
+        self._config = config or {}
         self._children: dict[str | None, Slot] = {}
         self._readings: dict[tuple[type, int], Reading] = {}
 
         examples = {type(value): written for value, written in self._values}
+        self.has_dicts = any(issubclass(kind, Mapping) for kind in examples)
+        self._parsers = [parse for kind, parse in _PARSERS.items() if kind in examples]
         self.classes = {
             kind: describe(kind).written_as(example)
             for kind, example in examples.items()
             if is_model_class(kind) and isinstance(example, dict)
         }
-        self.has_dicts = any(issubclass(kind, Mapping) for kind in examples)
-        self._parsers = [parse for kind, parse in _PARSERS.items() if kind in examples]
-        self._fields = [field for model_class in self.classes.values() for field in model_class.fields]
-        self._field_names = {field.name for field in self._fields}
 
-        # A name that its module does not define can stand for a written class.
-        by_name = {kind.__name__: kind for kind in self.classes}
-        kinds = [kind for option in self._options if isinstance(kind := get_origin(option) or option, type)]
-        named = [by_name.get(kind.__name__, kind) if issubclass(kind, Unresolved) else kind for kind in kinds]
-        self.annotated = set(filter(is_model_class, named))
-        self.is_resolved = not any(issubclass(kind, Unresolved) for kind in named)
+        allowed = classes_of(self._options, known=self.classes)
+        typed_dicts = {found.kind: found for found in describe_typed_dicts(allowed, self._values, self._config)}
+        self.annotated = {kind: describe(kind) for kind in allowed if is_model_class(kind)} | typed_dicts
+        self.is_resolved = not any(map(is_unresolved, allowed))
+        if self.has_dicts:
+            self.classes |= typed_dicts
 
-        is_one_class = len(examples) == 1 and examples.keys() == self.annotated and self.is_resolved
+        self.fields = [field for model_class in self.classes.values() for field in model_class.fields]
+        self._field_names = {field.name for field in self.fields}
+        is_one_class = len(examples) == 1 and examples.keys() == self.annotated.keys() and self.is_resolved
         self.only_class = next(iter(self.classes.values()), None) if is_one_class else None
 
     def child(self, name: str | None = None) -> "Slot":
         """Return the position of a model's field. The items of lists and the values of dicts share one position."""
         name = name if name in self._field_names else None
         if name not in self._children:
-            self._children[name] = Slot(self._members[name], self._hints_for(name))
+            outer = next((kind for kind, model_class in self.classes.items() if name in model_class.names), object)
+            self._children[name] = Slot(self._members[name], self._hints_for(name), config_of(outer, self._config))
         return self._children[name]
 
     def _hints_for(self, name: str | None) -> Iterator[object]:
@@ -83,13 +84,13 @@ class Slot:
 
         if name is None or self.has_dicts:
             for option in self._options:
-                if isinstance(option, type) and issubclass(option, Unresolved):
+                if is_unresolved(option):
                     yield Unresolved  # It may be an alias of a collection.
                 elif get_origin(option) not in self.annotated:
                     yield from get_args(option)
 
     @cached_property
-    def _members(self) -> dict[str | None, list[_Value]]:
+    def _members(self) -> dict[str | None, list[Value]]:
         members = defaultdict(list)
         for value, written in self._values:
             for key, member in members_of(value, written).items():
@@ -99,7 +100,8 @@ class Slot:
     def read(self, kind: type, stored: Body) -> "Reading":
         key = (kind, id(stored))  # The reading keeps `stored` alive, so no other value gets its id.
         if key not in self._readings:
-            self._readings[key] = Reading(self, self.classes.get(kind) or describe(kind), stored)
+            model_class = self.classes.get(kind) or self.annotated.get(kind) or describe(kind)
+            self._readings[key] = Reading(self, model_class, stored)
         return self._readings[key]
 
     def readings(self, stored: object) -> list["Reading"]:
@@ -109,11 +111,13 @@ class Slot:
         readings = [self.read(kind, stored) for kind in self.classes]
         return [reading for reading in readings if not reading.is_another_class]
 
+    def best_reading(self, stored: object) -> "Reading | None":
+        return max(self.readings(stored), key=lambda reading: reading.rank, default=None)
+
     def as_written(self, stored: Any) -> Any:
         """Return the reading of any stored value."""
-        if readings := self.readings(stored):
-            return max(readings, key=lambda reading: reading.rank).as_written
-        return self.as_plain_value(stored)
+        reading = self.best_reading(stored)
+        return reading.as_written if reading else self.as_plain_value(stored)
 
     def as_plain_value(self, stored: Any) -> Any:
         """Return the reading of a stored value that is no model itself, although it can hold models."""
@@ -135,7 +139,7 @@ class Slot:
             for item in stored:
                 yield from self.child()._absent_generated_fields(item)
         elif isinstance(stored, dict):
-            for field in self._fields:
+            for field in self.fields:
                 if field.is_generated and field.name_in(stored) is None:
                     yield self.child(field.name)
             for name, member in stored.items():
@@ -215,6 +219,8 @@ class Reading:
     @cached_property
     def as_written(self) -> Any:
         """The JSON that the class would write for this value, or the stored value itself if its class is in doubt."""
+        if self.model_class.may_hold_unknown_keys:
+            return self._slot.as_plain_value(self._stored)
         if not self._slot.is_resolved or not (self._is_annotated or self._shares_fields):
             return self._stored
         if self.is_parsed:

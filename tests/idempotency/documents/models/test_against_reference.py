@@ -5,7 +5,7 @@ from collections import Counter
 from copy import deepcopy
 from datetime import datetime
 from random import Random
-from typing import Annotated, Literal
+from typing import Annotated, Literal, TypedDict
 
 import pydantic
 import pytest
@@ -78,8 +78,20 @@ def dataclasses_in_a_model(name, fields):
     return (model if name == "Order" else plain_dataclass)(name, fields)
 
 
+def typed_dicts_in_a_model(name, fields):
+    """The members of unions stay models, because the reference knows the class of each written value."""
+    if name not in ("Line", "Part"):
+        return model(name, fields)
+
+    def annotation(hint, default):
+        return hint if default is REQUIRED else Annotated[hint, pydantic.Field(default=default)]
+
+    return TypedDict(name, {key: annotation(hint, default) for key, hint, default in fields})
+
+
 MIGRATING = [migrating_model, migrating_parent]
-DEFINITIONS = [model, plain_dataclass, pydantic_dataclass, models_in_a_dataclass, dataclasses_in_a_model, *MIGRATING]
+MIXED = [models_in_a_dataclass, dataclasses_in_a_model, typed_dicts_in_a_model]
+DEFINITIONS = [model, plain_dataclass, pydantic_dataclass, *MIXED, *MIGRATING]
 
 
 def classes_from(define):
