@@ -9,7 +9,7 @@ be looked up by their readings.
 """
 
 from collections import defaultdict
-from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import suppress
 from datetime import date, datetime, time
 from decimal import Decimal
@@ -23,9 +23,6 @@ from .classes import Config, ModelClass, Value, config_of, describe, is_model_cl
 from .hints import Unresolved, alternatives, classes_of, is_unresolved, with_arguments
 from .migrations import migrated
 from .typed_dicts import describe_typed_dicts
-
-type Ignored = frozenset["Slot"]
-"""The fields that a comparison leaves out, because a stored value lacks them and their defaults are generated."""
 
 _PARSERS: dict[type, Callable[[str], object]] = {
     datetime: datetime.fromisoformat,
@@ -131,36 +128,6 @@ class Slot:
                 return to_json(parse(str(stored)))
         return stored
 
-    def ignored_for(self, stored: object) -> Ignored:
-        return frozenset(self._absent_generated_fields(stored))
-
-    def _absent_generated_fields(self, stored: object) -> Iterator["Slot"]:
-        if isinstance(stored, list):
-            for item in stored:
-                yield from self.child()._absent_generated_fields(item)
-        elif isinstance(stored, dict):
-            for field in self.fields:
-                if field.is_generated and field.name_in(stored) is None:
-                    yield self.child(field.name)
-            for name, member in stored.items():
-                if isinstance(member, dict | list):
-                    yield from self.child(name)._absent_generated_fields(member)
-
-    def key(self, written: Any, ignored: Ignored) -> Hashable:
-        """Return a hashable value that is equal for JSON values that are equal, apart from the ignored fields."""
-        if isinstance(written, list):
-            return tuple([self.child().key(item, ignored) for item in written])
-        if not isinstance(written, dict):
-            return written if isinstance(written, Hashable) else repr(written)
-
-        return frozenset(
-            [
-                (name, member if type(member) in (str, int) else self.child(name).key(member, ignored))
-                for name, member in written.items()
-                if not (ignored and self.child(name) in ignored)
-            ]
-        )
-
 
 class Reading:
     """A stored object as one class reads it. Each answer is computed when it is first needed."""
@@ -209,10 +176,10 @@ class Reading:
     def rank(self) -> tuple[bool, int]:
         """How well the class fits. As in pydantic's unions, the valid class that declares more of the fields wins."""
         model_class = self.model_class
-        if not self.is_parsed and (
-            model_class.lacks_required_field(self._stored) or model_class.has_other_tag(self._stored)
-        ):
+        is_misfit = model_class.lacks_required_field(self._stored) or model_class.has_other_tag(self._stored)
+        if is_misfit and not self.is_parsed:
             return False, -1
+
         is_valid = self.is_parsed or not model_class.is_pydantic
         return is_valid, len(self.own_fields.keys() & model_class.names)
 
