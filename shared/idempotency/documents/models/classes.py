@@ -214,7 +214,7 @@ def describe(kind: Any) -> ModelClass:
     )
 
 
-def config_of(kind: type, outer_config: Config) -> Config:
+def config_of(kind: type, outer_config: Config | None) -> Config | None:
     """Return a class's pydantic settings. A plain dataclass or a TypedDict without any has those of its outer model."""
     # A TypedDict inherits no attributes, but pydantic looks in its bases.
     for base in reversed(getattr(kind, "__orig_bases__", ())):

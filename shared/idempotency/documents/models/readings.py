@@ -40,7 +40,7 @@ class Slot:
         roots = set(filter(is_root, {type(value) for value, _ in values}))
         self._values = [(unwrapped(value), written) for value, written in values] if roots else values
         self._options = [option for hint in (*hints, *roots) for option in alternatives(hint)]
-        self._config = config or {}
+        self._config = config
         self._children: dict[str | None, Slot] = {}
         self._readings: dict[tuple[type, int], Reading] = {}
 

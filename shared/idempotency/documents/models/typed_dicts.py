@@ -10,22 +10,24 @@ from inspect import get_annotations
 from typing import Any, NotRequired, get_origin
 
 from .classes import Config, Field, ModelClass, Value, config_of, is_typed_dict, pydantic_field
-from .hints import parts_of, resolved_hint
+from .hints import is_unresolved, parts_of, resolved_hint
 
 
-def describe_typed_dicts(allowed: list[type], values: list[Value], outer_config: Config) -> Iterator[ModelClass]:
+def describe_typed_dicts(allowed: list[type], values: list[Value], outer_config: Config | None) -> Iterator[ModelClass]:
     """Describe each TypedDict among the types that a position allows, given the values that are written there."""
-    kinds = list(filter(is_typed_dict, allowed))
+    # Only pydantic has settings. It can resolve a name that is local to a function, which may be a TypedDict.
+    kinds = [kind for kind in allowed if is_typed_dict(kind) or (outer_config is not None and is_unresolved(kind))]
     if not kinds:
         return
 
     dicts = [(value, written) for value, written in values if isinstance(value, Mapping) and isinstance(written, dict)]
+    kinds = [kind for kind in kinds if dicts or is_typed_dict(kind)]
     written_names = {name for _, written in dicts for name in written}
     unknown_keys = {key for value, _ in dicts for key in value}.difference(*map(get_annotations, kinds))
     allows_any_dict = any(kind is Any or issubclass(kind, Mapping) for kind in allowed if kind not in kinds)
 
     for kind in kinds:
-        config = config_of(kind, outer_config)
+        config = config_of(kind, outer_config) or {}
         fields = [_field(kind, key, config, written_names) for key in get_annotations(kind)]
         names = {name for field in fields for name in (field.name, *field.aliases)}
         yield ModelClass(
@@ -41,10 +43,10 @@ def describe_typed_dicts(allowed: list[type], values: list[Value], outer_config:
 def _field(kind: Any, key: str, config: Config, written_names: Set[str]) -> Field:
     hint = resolved_hint(kind, get_annotations(kind)[key])
     field = Field(attribute=key, name=key, hint=hint, is_required=True, aliases=(key,))
-    for part in parts_of(hint):
-        if hasattr(part, "serialization_alias"):  # This is pydantic's `Field`, inside `Annotated`.
-            field = replace(pydantic_field(key, part, reads_names=True), hint=hint)
-            break
+    for info in parts_of(hint):
+        # Pydantic's `Field` can give an alias or a default inside `Annotated`.
+        if hasattr(info, "serialization_alias") and (info.serialization_alias or not info.is_required()):
+            field = replace(pydantic_field(key, info, reads_names=True), hint=hint)
 
     # The class does not notice `NotRequired` inside a string.
     qualifiers: list[object] = [get_origin(part) for part in parts_of(hint)]

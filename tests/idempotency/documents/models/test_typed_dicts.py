@@ -207,3 +207,29 @@ def test_a_root_model_of_one_loses_no_key_of_the_document():
     assert merged(RootModel[Address](GHENT | CODE), GHENT | CODE) == GHENT | CODE
     with pytest.raises(LikelyMistake, match=r"\['doorCode'\]"):
         merged(RootModel[Address](OSLO), GHENT | CODE)
+
+
+def test_an_alias_is_found_beside_the_constraints_of_its_items():
+    class Doors(TypedDict):
+        numbers: Annotated[list[Annotated[int, Field(gt=0)]], Field(alias="Numbers")]
+
+    assert rewritten(Doors, {"Numbers": [1]} | CODE) == {"Numbers": [1]} | CODE
+
+
+def test_a_class_that_only_pydantic_can_look_up_loses_no_key():
+    class Local(TypedDict):
+        city: str
+
+    class Outer(TypedDict):
+        home: "Local"
+
+    class Document(BaseModel):
+        part: Outer
+
+    stored = {"part": {"home": GHENT | CODE}}
+    with pytest.raises(LikelyMistake, match="Define Local at the top level"):
+        merged(Document.model_validate(stored), stored)
+
+
+def test_a_dataclass_can_remove_a_key_although_its_annotation_is_unknown():
+    assert merged(in_dataclass("Unknown", GHENT), {"part": GHENT | CODE}) == {"part": GHENT}
