@@ -21,7 +21,9 @@ def describe_typed_dicts(allowed: list[type], values: list[Value], outer_config:
         return
 
     dicts = [(value, written) for value, written in values if isinstance(value, Mapping) and isinstance(written, dict)]
-    kinds = [kind for kind in kinds if dicts or is_typed_dict(kind)]
+    if not dicts:
+        kinds = list(filter(is_typed_dict, kinds))  # An unresolved name must not outrank a written model.
+
     written_names = {name for _, written in dicts for name in written}
     unknown_keys = {key for value, _ in dicts for key in value}.difference(*map(get_annotations, kinds))
     allows_any_dict = any(kind is Any or issubclass(kind, Mapping) for kind in allowed if kind not in kinds)
@@ -36,7 +38,7 @@ def describe_typed_dicts(allowed: list[type], values: list[Value], outer_config:
             names=frozenset(names | (unknown_keys & written_names)),
             extra=config.get("extra"),
             is_dict=True,
-            may_hold_unknown_keys=allows_any_dict or bool(unknown_keys) or config.get("extra") == "allow",
+            may_hold_unknown_keys=allows_any_dict or bool(unknown_keys),
         )
 
 

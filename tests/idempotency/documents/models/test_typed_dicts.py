@@ -2,7 +2,7 @@
 
 from copy import deepcopy
 from datetime import datetime
-from typing import Annotated, Literal, NewType, NotRequired, TypedDict
+from typing import Annotated, Any, Literal, NewType, NotRequired, TypedDict
 
 import pytest
 import typing_extensions
@@ -233,3 +233,18 @@ def test_a_class_that_only_pydantic_can_look_up_loses_no_key():
 
 def test_a_dataclass_can_remove_a_key_although_its_annotation_is_unknown():
     assert merged(in_dataclass("Unknown", GHENT), {"part": GHENT | CODE}) == {"part": GHENT}
+
+
+def test_an_unknown_name_does_not_make_a_model_another_class():
+    region = create_model("Region", city=(str, ...), zone=(int, ...))
+    nested = in_dataclass("Unknown | Region", region(city="Ghent", zone=1))
+    with pytest.raises(LikelyMistake, match="doorCode"):
+        merged(in_model(Any, nested), {"part": {"part": GHENT | CODE}})
+
+
+def test_an_excluded_key_does_not_shift_the_others():
+    class Account(TypedDict):
+        secret: Annotated[str, Field(exclude=True)]
+        home: Address
+
+    assert rewritten(Account, {"secret": "s", "home": GHENT | CODE}) == {"home": GHENT | CODE}
