@@ -1,8 +1,10 @@
 """A problem of functions that use nothing of the library fails a test, but does not stop the running app."""
 
+import azure.functions as func
 import pytest
 
-from shared.app import DeclarationError, IdempotentApp, IdempotentBlueprint
+from shared.app import DeclarationError, IdempotentApp, IdempotentBlueprint, Runtime
+from shared.app.checks.whole_app import refuse_to_start
 from shared.idempotency.diagnostics.mistakes import warn_once
 from shared.testing import Harness
 
@@ -56,16 +58,16 @@ def test_a_plain_route_that_takes_a_consumers_route_stops_the_app():
         shop(("route", route("orders"))).get_functions()
 
 
-def test_it_does_so_even_if_the_consumer_was_registered_first():
+def test_dev_refuses_it_even_if_the_consumers_blueprint_was_registered_first():
     consumers = IdempotentBlueprint(database="shop")
     container = consumers.container("orders", partition_key="/shop")
     consumers.on_http("orders", container=container, partition="shop")(add_order)
-    app = IdempotentApp(database="shop")
+    app = func.FunctionApp()
     app.register_functions(consumers)
     app.function_name("plain")(app.route(**route("orders"))(lambda trigger: None))
 
-    with pytest.raises(DeclarationError, match="conflicts with that of"):
-        app.get_functions()
+    with pytest.raises(DeclarationError, match=r"plain: .* conflicts with that of add_order"):
+        refuse_to_start(app, Runtime(consumers.declarations, {}))
 
 
 def test_the_same_problem_stops_the_app_if_the_function_has_once():
