@@ -221,7 +221,7 @@ async def test_the_request_is_read_when_the_handler_passes_it():
     assert await bench.running(pay).consume(delivery()) == Processed(None)
 
 
-@pytest.mark.parametrize("request_", [object(), {"data": b"x"}, {(1, object()): 2}], ids=range(3))
+@pytest.mark.parametrize("request_", [object(), {"data": 1j}, {(1, object()): 2}], ids=range(3))
 @virtual_time
 async def test_a_request_without_a_json_form_fails_before_the_call(request_):
     bench = EffectBench()
