@@ -86,7 +86,7 @@ def consumer_for(case, *, healthy_seconds=WORK, **options):
         fails = 0 <= message["n"] < case.failing
         await asyncio.sleep(WORK if fails else healthy_seconds)
         if fails and case.cause == "call":
-            await work.effect("call", call)
+            await work.effect("call", call, request=message)
         if fails and case.cause in ERRORS:
             raise ERRORS[case.cause]()
 

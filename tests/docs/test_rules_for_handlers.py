@@ -66,7 +66,7 @@ async def test_a_discarded_run_keeps_its_variables_and_direct_calls_but_not_its_
         total = await work.get("total") or {"id": "total", "orders": 0}
         work.upsert(total | {"orders": total["orders"] + 1})
         await shop.charge("direct")
-        await work.effect("charge", shop.charge)
+        await work.effect("charge", shop.charge, request=message)
         shop.fail_once()
 
     harness = shop.harness()
@@ -177,7 +177,7 @@ async def test_a_write_inside_an_effects_function_is_refused(shop):
             work.upsert({"id": "inside"})
             return await shop.charge(idempotency_key)
 
-        await work.effect("charge", charge_and_record)
+        await work.effect("charge", charge_and_record, request=message)
         work.upsert({"id": "outside"})
         shop.fail_once()
 
@@ -200,7 +200,7 @@ async def test_an_effects_function_decides_what_a_call_counts_as(shop, failure, 
 
     @shop.on("orders")
     async def order(message: dict, work):
-        await work.effect("charge", charge)
+        await work.effect("charge", charge, request=message)
 
     harness = shop.harness()
     with suppress(ConnectionError):
@@ -219,9 +219,9 @@ async def test_a_decline_after_a_completed_call_must_be_caught(shop, catches, re
 
     @shop.on("orders", effects=[Effect(name="charge"), Effect(name="mail")])
     async def order(message: dict, work):
-        await work.effect("charge", shop.charge)
+        await work.effect("charge", shop.charge, request=message)
         with suppress(Refused) if catches else nullcontext():
-            await work.effect("mail", decline)
+            await work.effect("mail", decline, request=message)
 
     harness = shop.harness()
     await harness.send("orders", ORDER)
@@ -266,7 +266,7 @@ async def test_a_timers_next_run_finishes_a_failed_run_without_a_new_call(shop):
     @shop.daily(effects=[Effect(name="charge")])
     async def charge_fees(occurrence: Occurrence, work):
         if not await work.get("january"):
-            await work.effect("charge", shop.charge, key="ann")
+            await work.effect("charge", shop.charge, key="ann", request=occurrence)
             shop.fail_once(RuntimeError)
             work.create({"id": "january"})
 

@@ -30,7 +30,7 @@ async def fails_when_cancelled(key):
 
 
 async def charge(message, work):
-    await work.effect("charge", fails_when_cancelled)
+    await work.effect("charge", fails_when_cancelled, request=message)
 
 
 async def shared_read():
@@ -58,7 +58,7 @@ async def look_up():
         raise TransientFailure("down")
 
     async def handler(message, work):
-        await work.effect("charge", unreachable)
+        await work.effect("charge", unreachable, request=message)
 
     bench = EffectBench()
     consumer = bench.running(handler, look_up=fails_when_cancelled)

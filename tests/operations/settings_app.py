@@ -36,7 +36,7 @@ async def charge(message: dict, work: UnitOfWork) -> None:
     async def call_provider(key: str) -> str:
         return currency.value
 
-    work.upsert({"id": "price", "text": await work.effect("charge", call_provider)})
+    work.upsert({"id": "price", "text": await work.effect("charge", call_provider, request=message)})
 
 
 app.on_queue("bookings", function_name="bookings", container=rooms, partition="room")(book)

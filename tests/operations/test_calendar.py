@@ -64,7 +64,7 @@ async def charge(message: dict, work: UnitOfWork) -> None:
         world.runs += 1
         raise TransientFailure("The provider did not respond.")
 
-    await work.effect("charge", call)
+    await work.effect("charge", call, request=message)
     await pay(message, work)
 
 

@@ -58,7 +58,7 @@ async def charge(message: dict, work: UnitOfWork) -> None:
     async def call(_key):
         raise TransientFailure("The provider did not respond.")
 
-    await work.effect("charge", call)
+    await work.effect("charge", call, request=message)
 
 
 async def close(run: Occurrence, work: UnitOfWork) -> None: ...

@@ -119,7 +119,7 @@ PAY: ContextVar[Callable[[str, str], Awaitable[str]]] = ContextVar("pay")
 
 async def charge(id: str, tag: str, work: UnitOfWork) -> Did:
     """Have the order charged: the receipt is the same whenever its message was processed."""
-    return ["charge", await work.effect("charge", lambda key: PAY.get()(key, tag)), None]
+    return ["charge", await work.effect("charge", lambda key: PAY.get()(key, tag), request=tag), None]
 
 
 IDS: ContextVar[dict[str, str]] = ContextVar("ids")

@@ -61,7 +61,7 @@ def _async_handlers(model, calls):
 
         calls.begin(step.n)
         if calls.has_effect:
-            await work.effect("call", perform)
+            await work.effect("call", perform, request=step)
         return _append(step, await work.get("history"), work)
 
     async def run_step(run: Occurrence, work: UnitOfWork) -> model:
@@ -74,7 +74,7 @@ def _def_handlers(model, calls):
     def add_step(step: model, work: SyncUnitOfWork) -> model:
         calls.begin(step.n)
         if calls.has_effect:
-            work.effect("call", lambda key: calls.perform(step.n, key))
+            work.effect("call", lambda key: calls.perform(step.n, key), request=step)
         return _append(step, work.get("history"), work)
 
     def run_step(run: Occurrence, work: SyncUnitOfWork) -> model:

@@ -47,8 +47,8 @@ def paying(bench: Bench, provider: Provider, *names: str, **changes: Any) -> Ide
     """A consumer that charges, and writes down the receipts."""
     names = names or ("charge",)
 
-    async def pay(_: dict[str, Any], work: UnitOfWork) -> Any:
-        receipts = [await work.effect(name, provider.charge) for name in names]
+    async def pay(message: dict[str, Any], work: UnitOfWork) -> Any:
+        receipts = [await work.effect(name, provider.charge, request=message) for name in names]
         account = await work.get("account")
         total = (account["total"] if account else 0) + 1
         if account:

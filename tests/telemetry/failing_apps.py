@@ -84,21 +84,21 @@ async def writes_model(message: dict, work):
 
 
 async def effect_fails(message: dict, work):
-    await work.effect("call", fail_async)
+    await work.effect("call", fail_async, request=message)
 
 
 async def effect_times_out(message: dict, work):
     async def call(_):
         raise TimeoutError
 
-    await work.effect("call", call)
+    await work.effect("call", call, request=message)
 
 
 async def effect_returns_model(message: dict, work):
     async def call(_):
         return Unwritable()
 
-    await work.effect("call", call)
+    await work.effect("call", call, request=message)
 
 
 async def effect_requests_model(message: dict, work):
@@ -109,7 +109,7 @@ async def fails_after_effect(message: dict, work):
     async def call(_):
         return "done"
 
-    await work.effect("call", call)
+    await work.effect("call", call, request=message)
     fail()
 
 

@@ -98,7 +98,7 @@ async def exits(message: dict, work):
 
 async def annotates(message: dict, work):
     try:
-        await work.effect("undeclared", asyncio.sleep)
+        await work.effect("undeclared", asyncio.sleep, request=message)
     except Exception as error:
         error.add_note(message["card"])
         raise

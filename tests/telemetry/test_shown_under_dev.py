@@ -57,7 +57,7 @@ def calling(function):
     async def call(_):
         function()
 
-    return lambda work: work.effect("call", call)
+    return lambda work: work.effect("call", call, request=None)
 
 
 def running(code, kind):
@@ -75,7 +75,7 @@ def time_out(*_):
 
 
 def effect_fails_in_thread(message: dict, work):
-    work.effect("call", fail)
+    work.effect("call", fail, request=message)
 
 
 def effect(**options):

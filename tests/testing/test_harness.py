@@ -233,7 +233,7 @@ async def test_a_handler_that_publishes_to_itself_is_reported_as_a_cycle():
 
 async def pay(message: dict, work):
     try:
-        return await work.effect("charge", real_call)
+        return await work.effect("charge", real_call, request=message)
     except Refused:
         return "declined"
 
@@ -261,7 +261,7 @@ async def test_real_effects_with_a_replaced_dependency_and_a_setting():
 
     @app.on_queue("in", **required_options, effects=[Effect(name="charge")])
     async def handler(message: dict, work):
-        return await work.effect("charge", client.value)
+        return await work.effect("charge", client.value, request=message)
 
     fakes = {client: lambda key: asyncio.sleep(0, region.value)}
     harness = Harness(app, real_effects=True, dependencies=fakes, settings={"Region": "west"})

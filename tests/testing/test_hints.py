@@ -61,7 +61,7 @@ async def test_a_call_in_doubt_is_logged_with_the_providers_error(error, caplog)
 
     @app.on_queue("payments", effects=[Effect(name="charge")], transient=[ConnectionError], **options)
     async def pay(message: dict, work):
-        await work.effect("charge", charge)
+        await work.effect("charge", charge, request=message)
 
     await Harness(app, real_effects=True).send("payments", {})
     [line] = logged(caplog)

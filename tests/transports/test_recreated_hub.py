@@ -145,7 +145,7 @@ async def test_each_event_makes_its_own_external_call():
         keys.append(key)
 
     async def bill(message, work):
-        await work.effect("bill", provider)
+        await work.effect("bill", provider, request=message)
 
     bench = Bench(handler=bill)
     consumer = bench.consumer(effects=(Effect(name="bill"),))

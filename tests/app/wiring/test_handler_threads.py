@@ -342,8 +342,8 @@ async def test_a_handler_can_repeat_an_effect_that_captures_a_store():
 
     async def handle(message: dict, work):
         with suppress(TransientFailure):
-            await work.effect("charge", partial(charge, box.store))
-        return await work.effect("charge", partial(charge, box.store))
+            await work.effect("charge", partial(charge, box.store), request=message)
+        return await work.effect("charge", partial(charge, box.store), request=message)
 
     consumer = consumer_of(handle, app, effects=[Effect(name="charge", keys_honoured_for=timedelta(days=1))])
     assert await consumer.consume(delivery(), patience=0) == Processed("charged")

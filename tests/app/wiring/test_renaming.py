@@ -58,7 +58,7 @@ async def test_an_open_claim_is_continued_without_a_second_call():
         calls.append(key)
 
     async def charge(message, work):
-        await work.effect("charge", call)
+        await work.effect("charge", call, request=message)
 
     async def charge_and_fail(message, work):
         await charge(message, work)

@@ -373,7 +373,7 @@ async def test_each_handler_has_its_own_effects_destinations_and_thread():
 
     async def paid(message: Deposited, work: UnitOfWork):
         work.publish(receipts.message(message))
-        return await work.effect("charge", asyncio.sleep)
+        return await work.effect("charge", asyncio.sleep, request=message)
 
     def noted(message: Deposited, work: SyncUnitOfWork):
         if message.cents == 1:

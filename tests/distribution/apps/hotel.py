@@ -60,7 +60,7 @@ async def charge_card(booking: Booking, work: UnitOfWork) -> None:
         body = {"orderId": booking.booking_id, "amount": str(booking.price), "currency": "EUR"}
         return await provider("POST", "/charges", json=body, headers={"Idempotency-Key": f'"{key}"'})
 
-    work.create({"id": "charge", "receipt": await work.effect("charge", charge)})
+    work.create({"id": "charge", "receipt": await work.effect("charge", charge, request=booking)})
 
 
 @app.on_event_hub("minibar", container=bookings, partition=lambda delivery: delivery.partition_key)

@@ -105,7 +105,9 @@ async def test_nothing_waits_if_the_call_is_found_or_can_be_repeated_under_its_k
     bench = EffectBench()
     charge = bench.call("ch", **{when: [TransientFailure("504")]})
     consumer = bench.running(
-        lambda _, work: work.effect("charge", charge), look_up=bench.look_up, keys_honoured_for=DAY
+        lambda message, work: work.effect("charge", charge, request=message),
+        look_up=bench.look_up,
+        keys_honoured_for=DAY,
     )
     assert (await consumer.consume(delivery()), bench.done) == (Processed("ch"), ["ch"])
     assert bench.clock.monotonic() < 5

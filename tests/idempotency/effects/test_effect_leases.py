@@ -12,7 +12,7 @@ from tests.support.effect_bench import EffectBench, ending, virtual_time
 
 
 def charging(bench, perform, **declared):
-    return bench.running(lambda _, work: work.effect("charge", perform), **declared)
+    return bench.running(lambda message, work: work.effect("charge", perform, request=message), **declared)
 
 
 @virtual_time
@@ -52,9 +52,9 @@ async def test_a_call_that_timed_out_gets_time_to_arrive_before_the_look_up(caug
         calls.append(asyncio.get_running_loop().call_later(8, bench.by_key.update, {key: "ch"}))
         await asyncio.sleep(60)
 
-    async def order(_, work):
+    async def order(message, work):
         with suppress(*caught):
-            return await work.effect("charge", arrives_late)
+            return await work.effect("charge", arrives_late, request=message)
 
     consumer = bench.running(order, look_up=bench.look_up, deadline=timedelta(seconds=5))
     assert (await consumer.consume(delivery()), len(calls)) == (Processed("ch"), 1)

@@ -76,8 +76,8 @@ async def test_a_handler_that_fails_after_its_effect_repeats_it_on_no_delivery()
 
 
 def failing_after(perform: Callable[[str], Coroutine[Any, Any, Any]]) -> Any:
-    async def handle(_: dict[str, Any], work: UnitOfWork) -> Any:
-        await work.effect("charge", perform)
+    async def handle(message: dict[str, Any], work: UnitOfWork) -> Any:
+        await work.effect("charge", perform, request=message)
         raise ZeroDivisionError
 
     return handle
@@ -155,8 +155,8 @@ async def test_who_meets_a_claim_waits_and_gives_the_message_back() -> None:
         went_on.set()
         return await provider.charge(key)
 
-    async def handle(_: dict[str, Any], work: UnitOfWork) -> Any:
-        return await work.effect("charge", slow)
+    async def handle(message: dict[str, Any], work: UnitOfWork) -> Any:
+        return await work.effect("charge", slow, request=message)
 
     first = bench.consumer(handler=handle, effects=(Effect(name="charge", keys_honoured_for=DAY),), claims=LEASE)
     assert isinstance(await first.consume(delivery()), Processed)
@@ -172,8 +172,8 @@ async def test_a_claim_of_the_dead_is_taken_over_after_its_time() -> None:
         await provider.charge(key)
         raise WorkerDied
 
-    async def handle(_: dict[str, Any], work: UnitOfWork) -> Any:
-        return await work.effect("charge", die)
+    async def handle(message: dict[str, Any], work: UnitOfWork) -> Any:
+        return await work.effect("charge", die, request=message)
 
     dying = bench.consumer(handler=handle, effects=(Effect(name="charge"),), claims=LEASE)
     with pytest.raises(WorkerDied):
@@ -188,8 +188,8 @@ async def test_a_zombies_confirmation_changes_nothing() -> None:
     """It outlived its claim; another has taken the message over and finished it."""
     bench, provider = Bench(), Provider()
 
-    async def handle(_: dict[str, Any], work: UnitOfWork) -> Any:
-        result = await work.effect("charge", provider.charge)
+    async def handle(message: dict[str, Any], work: UnitOfWork) -> Any:
+        result = await work.effect("charge", provider.charge, request=message)
         bench.clock.advance(1000)
         heirs.append(await paying(bench, provider).consume(delivery(attempt=2)))
         return result
@@ -228,8 +228,8 @@ async def test_a_claim_is_renewed_while_a_call_goes_on() -> None:
             await asyncio.sleep(0)
         return await provider.charge(key)
 
-    async def handle(_: dict[str, Any], work: UnitOfWork) -> Any:
-        return await work.effect("charge", long)
+    async def handle(message: dict[str, Any], work: UnitOfWork) -> Any:
+        return await work.effect("charge", long, request=message)
 
     effect = Effect(name="charge", deadline=timedelta(hours=1))
     consumer = bench.consumer(handler=handle, effects=(effect,), claims=LEASE)
@@ -249,8 +249,8 @@ async def test_a_call_ends_with_its_claim() -> None:
             cancelled.append(bench.clock.monotonic())
             raise
 
-    async def handle(_: dict[str, Any], work: UnitOfWork) -> Any:
-        return await work.effect("charge", endless)
+    async def handle(message: dict[str, Any], work: UnitOfWork) -> Any:
+        return await work.effect("charge", endless, request=message)
 
     bench.store.on_commit = [lambda: asyncio.sleep(0), *[TransientFailure("down")] * 50]
     effect = Effect(name="charge", deadline=timedelta(hours=1), look_up=provider.look_up)
@@ -273,8 +273,10 @@ async def test_effects_asked_for_at_once_are_performed_one_after_the_other() -> 
     """They share one claim, and the second finds the first in it."""
     bench, provider = Bench(), Provider(honours_keys=False)
 
-    async def handle(_: dict[str, Any], work: UnitOfWork) -> Any:
-        return await asyncio.gather(*(work.effect(name, provider.charge) for name in ("charge", "ship")))
+    async def handle(message: dict[str, Any], work: UnitOfWork) -> Any:
+        return await asyncio.gather(
+            *(work.effect(name, provider.charge, request=message) for name in ("charge", "ship"))
+        )
 
     effects = (Effect(name="charge"), Effect(name="ship"))
     outcome = await bench.consumer(handler=handle, effects=effects, claims=LEASE).consume(delivery())
@@ -287,9 +289,9 @@ async def test_a_handler_does_not_go_on_without_knowing() -> None:
     bench, provider = Bench(), Provider()
     provider.after = [TimeoutError()]
 
-    async def handle(_: dict[str, Any], work: UnitOfWork) -> Any:
+    async def handle(message: dict[str, Any], work: UnitOfWork) -> Any:
         with suppress(TimeoutError):
-            await work.effect("charge", provider.charge)
+            await work.effect("charge", provider.charge, request=message)
         return "charged later"
 
     outcome = await bench.consumer(handler=handle, effects=(Effect(name="charge"),), claims=LEASE).consume(delivery())
@@ -338,8 +340,8 @@ async def test_an_answer_counts_although_the_claim_was_lost_meanwhile() -> None:
         await answered.wait()
         return await provider.charge(key)
 
-    async def handle(_: dict[str, Any], work: UnitOfWork) -> Any:
-        return await work.effect("charge", slow)
+    async def handle(message: dict[str, Any], work: UnitOfWork) -> Any:
+        return await work.effect("charge", slow, request=message)
 
     async def answer() -> None:
         answered.set()

@@ -40,9 +40,9 @@ async def test_a_swallowed_failure_commits_nothing_and_keeps_the_providers_delay
     bench = EffectBench()
     ship = bench.call("ship", before=[NotPerformed("429", retry_after=700)])
 
-    async def order(_, work):
+    async def order(message, work):
         with suppress(Exception):
-            await work.effect("ship", ship)
+            await work.effect("ship", ship, request=message)
 
     consumer = bench.running(order)
     with pytest.raises(TransientFailure, match="raise Refused") as raised:
@@ -63,7 +63,7 @@ async def test_a_def_handler_that_swallows_a_failure_is_retried():
 
     def handler(parcel: dict, work):
         with suppress(NotPerformed):
-            work.effect("label", label)
+            work.effect("label", label, request=parcel)
 
     assert await harness_for(handler).send("parcels", PARCEL) == Processed(None)
     assert len(labels) == 1
@@ -84,11 +84,11 @@ async def test_a_fallback_runs_only_after_a_refusal_or_a_repeatable_call(failure
     bench = EffectBench()
     ship = bench.call("ship", before=[failure])
 
-    async def order(_, work):
+    async def order(message, work):
         try:
-            await work.effect("ship", ship)
+            await work.effect("ship", ship, request=message)
         except (TransientFailure, Refused):
-            await work.effect("refund", bench.call("refund"))
+            await work.effect("refund", bench.call("refund"), request="refund")
 
     outcome = await bench.running(order, **declared).consume(delivery())
     assert (ending(outcome), bench.done) == ("Processed" if made else "Uncertain", made)
@@ -99,11 +99,11 @@ async def test_a_call_that_was_held_back_is_owed_too():
     bench = EffectBench()
     charge = bench.call("charge", before=[NotPerformed("429")])
 
-    async def order(_, work):
-        calls = work.effect("charge", charge), work.effect("ship", bench.call("ship"))
+    async def order(message, work):
+        calls = work.effect("charge", charge, request=message), work.effect("ship", bench.call("ship"), request="ship")
         charged, _ = await asyncio.gather(*calls, return_exceptions=True)
         if isinstance(charged, NotPerformed):
-            await work.effect("charge", charge)
+            await work.effect("charge", charge, request=message)
 
     assert await bench.running(order).consume(delivery()) == Processed(None)
     assert bench.done == ["charge", "ship"]
@@ -160,10 +160,10 @@ async def test_not_performed_after_a_lost_response_is_in_doubt_unless_raised_fro
         label(key)
 
     def handler(parcel: dict, work):
-        work.effect("label", label)
+        work.effect("label", label, request=parcel)
 
     async def async_handler(parcel: dict, work):
-        await work.effect("label", async_label)
+        await work.effect("label", async_label, request=parcel)
 
     outcome = await harness_for(handler if kind == "def" else async_handler).send("parcels", PARCEL)
 

@@ -34,7 +34,7 @@ class Model(EffectBench):
         return self.written and all(each.ttl and "claimedUntil" not in each.body for each in self.written)
 
 
-def asking(perform, request=None, *, then=None):
+def asking(perform, request="a", *, then=None):
     async def handle(_, work):
         answer = await work.effect("ask", perform, request=request)
         if then:
@@ -44,18 +44,17 @@ def asking(perform, request=None, *, then=None):
     return handle
 
 
-async def interrupted(bench, perform, request=None):
+async def interrupted(bench, perform, request="a"):
     with pytest.raises(TransientFailure, match="later"):
         await bench.running(asking(perform, request, then=TransientFailure("later"))).consume(delivery(), patience=0)
 
 
 @pytest.mark.parametrize(("prompt", "calls"), [("a", ["a"]), ("b", ["a", "b"])])
-@pytest.mark.parametrize("explicit", [True, False])
 @virtual_time
-async def test_a_result_is_reused_only_for_the_same_request(prompt, calls, explicit, caplog):
+async def test_a_result_is_reused_only_for_the_same_request(prompt, calls, caplog):
     bench = Model()
-    await interrupted(bench, bench.call("a"), "a" if explicit else None)
-    consumer = bench.running(asking(bench.call(prompt), prompt if explicit else None))
+    await interrupted(bench, bench.call("a"), "a")
+    consumer = bench.running(asking(bench.call(prompt), prompt))
     assert (await consumer.consume(delivery(attempt=2)), bench.done) == (Processed(prompt), calls)
     assert list(bench.by_key.values()) == calls, "each request has its own idempotency key"
     assert bench.never_needed_an_operator()
@@ -94,7 +93,7 @@ async def test_a_caught_failure_commits_at_once():
 
     async def handle(_, work):
         with suppress(ConnectionError):
-            return await work.effect("ask", bench.call("a", after=[ConnectionError()]))
+            return await work.effect("ask", bench.call("a", after=[ConnectionError()]), request="a")
 
     assert await bench.running(handle).consume(delivery(), patience=0) == Processed(None)
 

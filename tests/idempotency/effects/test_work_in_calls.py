@@ -82,7 +82,7 @@ async def test_an_effects_function_finishes_and_the_message_is_rejected(kind, us
 async def test_an_effect_inside_an_effect_never_starts(kind):
     def steps(work):
         mail = as_function(kind, lambda _: None)
-        return work.effect("charge", as_function(kind, lambda _: work.effect("mail", mail)), request=TRIP)
+        return work.effect("charge", as_function(kind, lambda _: work.effect("mail", mail, request=TRIP)), request=TRIP)
 
     harness = Harness(rides(kind, steps), real_effects=True)
     outcome = await rejection(harness)
@@ -94,7 +94,7 @@ async def test_an_effect_inside_an_effect_never_starts(kind):
 @both_kinds
 @pytest.mark.parametrize("use", [*USES, "effect"])
 async def test_a_once_helper_that_uses_work_rejects_the_message(kind, use):
-    uses = USES | {"effect": lambda work: work.effect("mail", as_function(kind, lambda _: None))}
+    uses = USES | {"effect": lambda work: work.effect("mail", as_function(kind, lambda _: None), request=TRIP)}
     works = []
 
     def steps(work):
@@ -146,7 +146,7 @@ async def test_a_corrected_handler_gets_the_recorded_result():
             return await bench.call("charge")(key)
 
         await work.effect("charge", charge_and_record, request=7)
-        await work.effect("ship", bench.call("ship"))
+        await work.effect("ship", bench.call("ship"), request="ship")
 
     async def corrected(_, work):
         return await work.effect("charge", bench.call("charge"), request=7)

@@ -145,7 +145,7 @@ async def test_a_renewal_drops_the_results_and_takes_a_raised_retention(inbox):
         return "Ada"
 
     async def greet(message, work):
-        return await work.effect("look up", look_up)
+        return await work.effect("look up", look_up, request=message)
 
     options = {"handler": greet, "effects": [Effect(name="look up")], "renews": True}
     await inbox.consumer(**options).consume(delivery())

@@ -69,7 +69,7 @@ async def test_another_subject_does_not_take_over_a_claim(inbox):
         calls.append(key)
 
     async def pay(message, work):
-        await work.effect("charge", charge)
+        await work.effect("charge", charge, request=message)
         if work.delivery.attempt == 1:
             raise KeyError
 

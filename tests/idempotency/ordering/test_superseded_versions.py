@@ -64,7 +64,7 @@ async def test_a_version_is_not_counted_while_its_call_is_unaccounted(inbox):
     async def charge(key): ...
 
     async def charge_and_apply(message, work):
-        await work.effect("charge", charge)
+        await work.effect("charge", charge, request=message)
         await apply(message, work)
 
     consumer = inbox.consumer(handler=charge_and_apply, versions=STRICT, effects=[Effect(name="charge")])

@@ -48,7 +48,7 @@ async def test_a_handler_whose_read_failed_makes_no_external_call(inbox):
         async def pay(key):
             paid.append(total)
 
-        await work.effect("pay", pay)
+        await work.effect("pay", pay, request=message)
 
     await inbox.memory.commit("1", [Upsert("account", {"total": 1000})])
     inbox.store.on_read = [TransientFailure("429")]
@@ -79,7 +79,7 @@ async def test_a_document_whose_read_timed_out_in_the_handler_is_not_overwritten
         lambda work: work.replace({"id": "account"}),
         lambda work: work.delete("account"),
         lambda work: work.publish(OutboxMessage(destination="events", body=b"late")),
-        lambda work: work.effect("pay", asyncio.sleep),
+        lambda work: work.effect("pay", asyncio.sleep, request={"cents": 5}),
         lambda work: work.completed_effect("pay"),
     ],
 )

@@ -221,7 +221,9 @@ def _starter(case):
 
     async def handler(body, work):
         message = case.messages[body["n"]]
-        await (work.effect("call", lambda key: call(message)) if case.error is provider else call(message))
+        await (
+            work.effect("call", lambda key: call(message), request=body) if case.error is provider else call(message)
+        )
 
     strict = Versions(lambda delivery: case.messages[int(delivery.message_id)].version, strict=True)
     return lambda: consumer_of(

@@ -512,7 +512,7 @@ def charging(is_refused, seconds=lambda n: 0.1, effect=lambda n: "charge", **opt
             if refused:
                 raise NotPerformed("The provider returned an error.", retry_after=30)
 
-        await work.effect(effect(message["n"]), charge)
+        await work.effect(effect(message["n"]), charge, request=message)
 
     effects = [Effect(name="charge"), Effect(name="refund")]
     store = MemoryStore("key", clock=LoopClock())

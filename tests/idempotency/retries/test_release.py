@@ -353,7 +353,7 @@ async def test_a_setting_that_prevents_release_is_logged_once(caplog, queue_limi
 
 def charging(charge, **changes):
     async def handler(message, work):
-        await work.effect("charge", charge)
+        await work.effect("charge", charge, request=message)
 
     return consumer_of(handler, effects=[Effect(name="charge")], **changes)
 
@@ -414,7 +414,7 @@ async def test_exhausted_conflict_reruns_are_released_and_give_up_their_claim():
         calls.append(key)
 
     async def handler(message, work):
-        await work.effect("charge", charge)
+        await work.effect("charge", charge, request=message)
         total = await work.get("total")
         if now() < 2:
             await store.commit("0", [Upsert("total", {"id": "total"})])

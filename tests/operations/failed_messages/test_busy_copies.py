@@ -49,7 +49,7 @@ async def copy_in_progress(hotel, consumer):
         await may_end.wait()
 
     async def book(message, work):
-        await work.effect("charge", charge)
+        await work.effect("charge", charge, request=message)
 
     worker = changed_consumer(hotel.services.consumers[consumer].consumer, handler=book)
     copy = asyncio.create_task(worker.consume(delivery_to(consumer)))

@@ -48,7 +48,7 @@ def charging(hotel, then):
 
     async def handler(message, work):
         try:
-            await work.effect("charge", decline)
+            await work.effect("charge", decline, request=message)
         except Refused:
             return then()
 

@@ -82,7 +82,7 @@ def _function(handler, orders, blocklist, fault_of):
         if handler.has_dependency and await blocklist.value.read(body["tenant"], "blocked"):
             raise Refused("The tenant is blocked.")
         if handler.has_effect:
-            await work.effect("notify", lambda _key: _notify_async(fault))
+            await work.effect("notify", lambda _key: _notify_async(fault), request=body)
         append(body, await work.get(body["order"]), work)
 
     def handle_in_thread(body: dict, work: SyncUnitOfWork) -> None:
@@ -93,7 +93,7 @@ def _function(handler, orders, blocklist, fault_of):
         if handler.has_dependency and blocklist.value.read(body["tenant"], "blocked"):
             raise Refused("The tenant is blocked.")
         if handler.has_effect:
-            work.effect("notify", lambda _key: _notify(fault))
+            work.effect("notify", lambda _key: _notify(fault), request=body)
         append(body, work.get(body["order"]), work)
 
     return handle_in_thread if handler.is_def else handle

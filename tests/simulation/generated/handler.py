@@ -81,4 +81,4 @@ class Handler:
             work.delete(id)
 
     async def _call(self, name, place, declined=False):
-        return await self._work.effect(name, partial(self._perform, place, declined), key=place)
+        return await self._work.effect(name, partial(self._perform, place, declined), key=place, request=place)

@@ -189,10 +189,13 @@ async def test_a_def_callable_runs_in_the_handlers_thread_and_an_async_one_on_th
 
     def handler(message: dict, work: SyncUnitOfWork):
         with pytest.raises(Refused):
-            work.effect("call", refuse, key=0)
-        assert work.effect("call", lambda _: [threading.get_ident(), work.get("x")]) == [threading.get_ident(), None]
+            work.effect("call", refuse, key=0, request=message)
+        assert work.effect("call", lambda _: [threading.get_ident(), work.get("x")], request=message) == [
+            threading.get_ident(),
+            None,
+        ]
         assert work.completed_effect("call") == Done([threading.get_ident(), None])
-        return work.effect("call", on_loop, key=1)
+        return work.effect("call", on_loop, key=1, request=message)
 
     harness = harness_for(handler, harness={"real_effects": True}, effects=[Effect(name="call")])
     assert await harness.send("q", BODY) == Processed(threading.get_ident())
@@ -204,7 +207,7 @@ async def test_an_async_callable_cannot_use_the_blocking_unit_of_work():
         async def call(key):
             return work.get("x")
 
-        work.effect("call", call)
+        work.effect("call", call, request=message)
 
     with pytest.raises(RuntimeError, match="would block the event loop"):
         await harness_for(handler, harness={"real_effects": True}, effects=[Effect(name="call")]).send("q", BODY)
@@ -222,7 +225,7 @@ async def test_a_def_look_up_runs_in_a_thread_and_only_under_a_def_handler(is_as
         return Done([url.value, threading.current_thread() is threading.main_thread()])
 
     def handler(message: dict, work):
-        return work.effect("call", lost)
+        return work.effect("call", lost, request=message)
 
     async def async_handler(message: dict, work):
         return await handler(message, work)
@@ -247,7 +250,7 @@ async def test_virtual_time_stands_still_during_a_look_up_of_the_second_def_hand
         return Done("receipt")
 
     def pay(message: dict, work):
-        return work.effect("call", lost)
+        return work.effect("call", lost, request=message)
 
     app = app_for(count, subject="Counted")
     effects = [Effect(name="call", look_up=look_up)]
@@ -275,7 +278,7 @@ async def test_a_timeout_uses_virtual_time_and_ends_the_thread():
 
     def handler(message: dict, work):
         try:
-            work.effect("call", lambda _: asyncio.sleep(20))
+            work.effect("call", lambda _: asyncio.sleep(20), request=message)
         except asyncio.CancelledError:
             ended.append(True)
 

@@ -102,7 +102,7 @@ async def test_a_write_outside_the_unit_of_work_is_reported():
 async def test_a_swallowed_failure_of_a_repeatable_call_is_reported():
     async def handler(message: dict, work):
         with suppress(Exception):
-            await work.effect("charge", real_call)
+            await work.effect("charge", real_call, request=message)
             await deposit(message, work)
 
     assert "REQUEST IS LOST" in await failure(queue_app(handler, effects=[Effect(name="charge", repeatable=True)]))
@@ -121,7 +121,7 @@ async def test_charging_two_messages_for_the_last_seat_is_reported():
     async def handler(message: dict, work):
         if await add(work, 1) > 1:
             raise Refused("Sold out.")
-        await work.effect("charge", real_call)
+        await work.effect("charge", real_call, request=message)
 
     report = await failure(queue_app(handler, effects=CHARGE))
     assert report.startswith("An effect is unaccounted for.")
@@ -130,14 +130,14 @@ async def test_charging_two_messages_for_the_last_seat_is_reported():
 
 async def test_an_effect_key_that_changes_on_redelivery_is_reported():
     async def handler(message: dict, work):
-        await work.effect("charge", real_call, key=work.origin.delivery.attempt)
+        await work.effect("charge", real_call, key=work.origin.delivery.attempt, request=message)
 
     assert "CRASHES" in await failure(queue_app(handler, effects=CHARGE))
 
 
 async def test_a_repeated_effect_is_reported(monkeypatch):
     async def handler(message: dict, work):
-        await work.effect("charge", real_call)
+        await work.effect("charge", real_call, request=message)
 
     monkeypatch.setattr(Steps, "adopt", lambda self, records: None)
     assert (await failure(queue_app(handler, effects=CHARGE))).startswith("An effect is doubled.")
@@ -161,7 +161,7 @@ async def hangs(message: dict, work):
 
 
 async def needs_a_result(message: dict, work):
-    return (await work.effect("charge", real_call))["id"]
+    return (await work.effect("charge", real_call, request=message))["id"]
 
 
 @pytest.mark.parametrize(

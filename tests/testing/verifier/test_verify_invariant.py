@@ -43,7 +43,7 @@ async def test_an_invariant_finds_a_call_outside_an_effect(in_effect):
 
     @app.on_queue("in", **required_options, effects=[Effect(name="mail")])
     async def handler(message: dict, work):
-        await (work.effect("mail", mailer.value.send) if in_effect else mailer.value.send())
+        await (work.effect("mail", mailer.value.send, request=message) if in_effect else mailer.value.send())
         await deposit(message, work)
 
     options = {

@@ -183,11 +183,11 @@ async def test_a_refused_effect_with_compensation_passes(provider):
     numbers = itertools.count()
 
     async def pay(message: dict, work):
-        holds = await asyncio.gather(*(work.effect("hold", real_call, key=seat) for seat in (1, 2)))
+        holds = await asyncio.gather(*(work.effect("hold", real_call, key=seat, request=message) for seat in (1, 2)))
         try:
-            receipt = await work.effect("charge", real_call)
+            receipt = await work.effect("charge", real_call, request=message)
         except Refused:
-            receipt = await work.effect("release", real_call)
+            receipt = await work.effect("release", real_call, request=message)
         work.upsert({"id": f"receipt-{await add(work, 1)}", "holds": holds, "receipt": receipt})
 
     app = queue_app(pay, effects=[Effect(name=name, **provider) for name in ("hold", "charge", "release")])

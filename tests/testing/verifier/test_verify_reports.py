@@ -21,7 +21,7 @@ async def test_a_report_is_shown_every_time_and_never_raised():
 
 async def test_a_wait_for_a_claim_takes_one_line():
     async def handler(message: dict, work):
-        await work.effect("charge", real_call, key=work.origin.delivery.attempt)
+        await work.effect("charge", real_call, key=work.origin.delivery.attempt, request=message)
 
     report = await failure(queue_app(handler, effects=[Effect(name="charge")]), TWO)
     assert " times)" in report

@@ -36,23 +36,19 @@ def payout_app(call, *, strict=False, repeatable=False):
     return app
 
 
-def by_argument(work, balance):
-    return work.effect("pay", partial(transfer, balance["cents"]))
-
-
 def by_request(work, balance):
     return work.effect("pay", partial(transfer, balance["cents"]), request=balance["cents"])
 
 
 def by_document(work, balance):
-    return work.effect("pay", partial(transfer, balance))
+    return work.effect("pay", partial(transfer, balance), request=balance)
 
 
 def by_closure(work, balance):
-    return work.effect("pay", lambda key: transfer(balance["cents"], key))
+    return work.effect("pay", lambda key: transfer(balance["cents"], key), request=balance["cents"])
 
 
-@pytest.mark.parametrize("call", [by_argument, by_request, by_document, by_closure])
+@pytest.mark.parametrize("call", [by_request, by_document, by_closure])
 async def test_a_payout_of_an_outdated_balance_fails(call):
     report = await failure(payout_app(call), **PAYOUT)
     assert "another request" in report
@@ -66,15 +62,14 @@ async def test_an_argument_outside_the_explicit_request_may_change():
     assert not (await verify(payout_app(call, strict=True), **PAYOUT, schedules=0)).warnings
 
 
-@pytest.mark.parametrize("call", [by_argument, by_request])
-async def test_a_repeatable_effect_is_called_again_and_answers_the_new_request(call):
+async def test_a_repeatable_effect_is_called_again_and_answers_the_new_request():
     counts = set()
 
     def has_the_last_answer(run):
         counts.add(len(run.calls("pay")))
         return run.get("accounts", "a", "balance")["receipt"] in [each.args[0] for each in run.calls()]
 
-    app, effects = payout_app(call, strict=True, repeatable=True), {"pay": lambda call: call.args[0]}
+    app, effects = payout_app(by_request, strict=True, repeatable=True), {"pay": lambda call: call.args[0]}
     await verify(app, **PAYOUT, effects=effects, invariant=has_the_last_answer, schedules=20)
     assert counts >= {1, 2}
 
@@ -171,7 +166,7 @@ def booking_app(compensate):
     @app.on_queue("in", **required_options, effects=[Effect(name="charge")], publishes=[refunds, notices])
     async def book(message: dict, work):
         if not await work.get("seat"):
-            await work.effect("charge", transfer)
+            await work.effect("charge", transfer, request=message)
             work.create({"id": "seat", "cents": message["cents"]})
             return "booked"
         if charged := await work.completed_effect("charge"):

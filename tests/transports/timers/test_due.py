@@ -113,7 +113,7 @@ class Billing:
         tenant = int(occurrence.step)
         await asyncio.sleep(_seconds(self.work_seconds, tenant))
         for item in range(self.calls_per_step):
-            await work.effect("charge", partial(self._charge, tenant, item), key=str(item))
+            await work.effect("charge", partial(self._charge, tenant, item), key=str(item), request=[tenant, item])
 
     async def _charge(self, tenant, item, _key):
         self.calls[tenant, item] += 1
@@ -200,7 +200,7 @@ def test_a_slow_effect_does_not_hold_back_a_quick_one():
     class Mailing(Billing):
         async def _bill(self, occurrence, work):
             await super()._bill(occurrence, work)
-            await work.effect("mail", lambda _key: asyncio.sleep(1))
+            await work.effect("mail", lambda _key: asyncio.sleep(1), request=occurrence)
 
     [run] = Mailing(3, call_seconds=500, calls_per_step=1, call_deadline=600).run()
     assert (run.ending, run.processed) == ("finished", 3)
@@ -217,7 +217,7 @@ def test_a_quick_step_starts_although_a_slow_one_would_not_fit():
         async def _bill(self, occurrence, work):
             if occurrence.step == "0":
                 await super()._bill(occurrence, work)
-            await work.effect("mail", lambda _key: asyncio.sleep(1))
+            await work.effect("mail", lambda _key: asyncio.sleep(1), request=occurrence)
 
     [run] = Mailing(2, call_seconds=1000, calls_per_step=1, call_deadline=1200).run()
     assert (run.ending, run.processed) == ("finished", 2)
