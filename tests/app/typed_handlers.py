@@ -31,8 +31,8 @@ mail = Effect(name="mail", look_up=lambda _: None)
 def send(text: str, work: SyncUnitOfWork) -> None:
     assert_type(work.get(text), dict[str, Any] | None)
     assert_type(work.find(), list[dict[str, Any]])
-    work.effect("mail", lambda key: {"id": key})
-    work.effect("mail", lambda: None)  # type: ignore[arg-type, misc]
+    work.effect("mail", lambda key: {"id": key}, request=text)
+    work.effect("mail", lambda: None, request=text)  # type: ignore[arg-type, misc]
 
 
 async def charge(key: str) -> dict[str, str]:
@@ -47,7 +47,9 @@ def post(key: str) -> dict[str, str]:
     return {"id": key}
 
 
-async def pay(work: UnitOfWork, blocking_work: SyncUnitOfWork) -> None:
-    receipt = await work.effect("charge", charge)
-    work.create({"id": receipt["id"], "mail": blocking_work.effect("mail", post)["id"]})
-    await work.effect("mail", post)  # type: ignore[arg-type]
+async def pay(cents: int, work: UnitOfWork, blocking_work: SyncUnitOfWork) -> None:
+    receipt = await work.effect("charge", charge, request=cents)
+    work.create({"id": receipt["id"], "mail": blocking_work.effect("mail", post, request=cents)["id"]})
+    await work.effect("mail", post, request=cents)  # type: ignore[arg-type]
+    await work.effect("charge", charge)  # type: ignore[call-arg]
+    blocking_work.effect("mail", post)  # type: ignore[call-arg]

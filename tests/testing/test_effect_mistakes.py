@@ -30,47 +30,48 @@ async def transfer(account, key, *, cents=1):
     return account
 
 
-async def rebinds(message: dict, work):
-    async def pay(key):
-        return seller
-
-    for seller in "xy":  # noqa: B007
-        await work.effect("pay", pay)
+async def loops(message: dict, work):
+    for seller in "xy":
+        await work.effect("pay", partial(transfer, seller), request=seller)
 
 
 async def gathers(message: dict, work):
-    async def pay(key):
-        return seller
-
-    await asyncio.gather(*[work.effect("pay", pay) for each in "xy" if (seller := each)])
+    await asyncio.gather(*[work.effect("pay", partial(transfer, seller), request=None) for seller in "xy"])
 
 
 async def mutates(message: dict, work):
     pay = partial(transfer, message)
     for seller in "xy":
         message["seller"] = seller
-        await work.effect("pay", pay)
+        await work.effect("pay", pay, request=message)
 
 
-@pytest.mark.parametrize("handler", [rebinds, gathers, mutates])
-async def test_changed_captured_values_need_a_key(harness_of, handler):
-    with pytest.raises(ValueError, match=r"function or values.*key=item"):
+@pytest.mark.parametrize("handler", [loops, gathers, mutates])
+async def test_a_loop_needs_keys(harness_of, handler):
+    with pytest.raises(ValueError, match=r"twice with the same key.*key=item"):
         await harness_of(handler).send("in", body())
 
 
-async def test_a_closure_that_only_logs_its_own_call_counts_as_an_equal_request(harness_of):
-    async def handler(message: dict, work):
-        async def pay(key):
-            log.append(pay)
-            return len(log)
+async def omits_the_request(message: dict, work):
+    with suppress(Exception):
+        await work.effect("pay", partial(transfer, "a"))
+    work.upsert({"id": "paid"})
 
-        log = []
-        return [await work.effect("pay", pay) for _ in range(2)]
 
+def omits_the_request_in_a_thread(message: dict, work):
+    with suppress(Exception):
+        work.effect("pay", partial(transfer, "a"))
+    work.upsert({"id": "paid"})
+
+
+@pytest.mark.parametrize("handler", [omits_the_request, omits_the_request_in_a_thread])
+async def test_a_missing_request_shows_the_line_to_write_even_if_the_error_is_caught(harness_of, handler):
     harness = harness_of(handler)
-    with pytest.raises(ValueError, match="twice with equal values"):
+
+    with pytest.raises(ValueError, match=r'Write work\.effect\("pay", \.\.\., request=data\)'):
         await harness.send("in", body())
-    assert len(harness.calls()) == 1
+    assert harness.calls() == []
+    assert await harness.documents("accounts") == []
 
 
 @pytest.mark.parametrize(
@@ -88,7 +89,7 @@ async def test_an_unusable_callable_is_a_bug_and_leaves_nothing_in_doubt(harness
 
     async def handler(message: dict, work):
         with suppress(TypeError):
-            await work.effect("pay", callables.pop(0))
+            await work.effect("pay", callables.pop(0), request=message)
 
     harness = harness_of(handler)
     with pytest.raises(TypeError, match=cause):
@@ -136,9 +137,9 @@ async def test_verify_finds_a_missing_refund(looks):
         if await work.get("seat"):
             if looks:
                 await work.completed_effect("pay")
-            await work.effect("notify", partial(transfer, "sold out"))
+            await work.effect("notify", partial(transfer, "sold out"), request=message)
         else:
-            work.create({"id": "seat", "receipt": await work.effect("pay", partial(transfer, "a"))})
+            work.create({"id": "seat", "receipt": await work.effect("pay", partial(transfer, "a"), request=message)})
 
     with pytest.raises(AssertionError, match="An effect is unaccounted for"):
         await verify(queue_app(handler, effects=EFFECTS), [("in", body())] * 2, schedules=0)
@@ -151,7 +152,7 @@ def blocking_transfer(result, key):
 @pytest.mark.parametrize("result", [{"id": "t1"}, object()], ids=["json", "unstorable"])
 async def test_a_real_blocking_call_names_the_remedy(result):
     async def handler(message: dict, work):
-        await work.effect("pay", partial(blocking_transfer, result))
+        await work.effect("pay", partial(blocking_transfer, result), request=message)
 
     harness = Harness(queue_app(handler, effects=EFFECTS), real_effects=True)
     with pytest.raises(TypeError, match=r"Effect pay ran synchronously.*`def` for the handler"):
@@ -161,7 +162,7 @@ async def test_a_real_blocking_call_names_the_remedy(result):
 
 async def test_the_result_of_a_real_blocking_call_is_recorded():
     async def handler(message: dict, work):
-        return await work.effect("pay", partial(blocking_transfer, "t1"))
+        return await work.effect("pay", partial(blocking_transfer, "t1"), request=message)
 
     harness = Harness(queue_app(handler, effects=EFFECTS), real_effects=True)
     with pytest.raises(TypeError):
@@ -173,7 +174,7 @@ async def test_the_result_of_a_real_blocking_call_is_recorded():
 @pytest.mark.parametrize("fakes", [{}, {"pay": "t1"}], ids=["placeholder", "fake"])
 async def test_a_faked_call_of_a_plain_function_is_mentioned_once(fakes):
     async def handler(message: dict, work):
-        await work.effect("pay", partial(blocking_transfer, "t1"))
+        await work.effect("pay", partial(blocking_transfer, "t1"), request=message)
 
     app = queue_app(handler, effects=EFFECTS)
     harness = Harness(app, effects=fakes)
@@ -186,7 +187,7 @@ async def test_a_faked_call_of_a_plain_function_is_mentioned_once(fakes):
 
 
 async def calls_a_lambda(message: dict, work):
-    await work.effect("pay", lambda key: transfer("a", key))
+    await work.effect("pay", lambda key: transfer("a", key), request=message)
 
 
 async def calls_a_decorated_function(message: dict, work):
@@ -194,11 +195,11 @@ async def calls_a_decorated_function(message: dict, work):
     def logged(key):
         return transfer("a", key)
 
-    await work.effect("pay", logged)
+    await work.effect("pay", logged, request=message)
 
 
 def blocks_its_own_thread(message: dict, work):
-    work.effect("pay", partial(blocking_transfer, "a"))
+    work.effect("pay", partial(blocking_transfer, "a"), request=message)
 
 
 @pytest.mark.parametrize("handler", [calls_a_lambda, calls_a_decorated_function, blocks_its_own_thread])
@@ -231,7 +232,7 @@ async def test_a_real_effect_that_connects_is_told_to_mock_its_client(post, own_
 
     @app.on_queue("in", **required_options, effects=EFFECTS)
     async def handler(message: dict, work):
-        await work.effect("pay", lambda key: client.value(own_url))
+        await work.effect("pay", lambda key: client.value(own_url), request=message)
 
     with pytest.raises(RealIOError, match=r"Effect 'pay' .* mock its client, as with dependencies=") as raised:
         await Harness(app, real_effects=True).send("in", body())
@@ -244,7 +245,7 @@ async def test_a_real_effect_that_connects_is_told_to_mock_its_client(post, own_
 @pytest.mark.parametrize("post", [post_with_httpx, post_with_aiohttp])
 async def test_a_handler_that_connects_after_its_effect_is_told_to_use_an_effect(post, own_url):
     async def handler(message: dict, work):
-        await work.effect("pay", partial(transfer, "a"))
+        await work.effect("pay", partial(transfer, "a"), request=message)
         await post(own_url)
 
     with pytest.raises(RealIOError, match=r"The handler .* through work\.effect"):

@@ -8,7 +8,6 @@ import sys
 from contextlib import suppress
 from dataclasses import dataclass
 from datetime import timedelta
-from decimal import Decimal
 from functools import partial
 
 import pytest
@@ -16,21 +15,27 @@ from pydantic import BaseModel, SecretStr
 
 from shared.idempotency import (
     Done,
+    Effect,
     LikelyMistake,
     NotPerformed,
     Processed,
     Refused,
     TransientFailure,
-    UnitOfWork,
     close_claim,
     lift_refusal,
     resolve_effect,
 )
-from shared.idempotency.effects.requests import bound_digests, request_digest
+from shared.idempotency.effects.requests import request_digest
 from tests.support.counter import delivery
 from tests.support.effect_bench import EffectBench, ending, virtual_time
 
 DAY = timedelta(days=1)
+
+
+@dataclass
+class Transfer:
+    iban: str
+    reference: str | None = None
 
 
 class Payout(EffectBench):
@@ -67,31 +72,25 @@ class Payout(EffectBench):
         return await self.payer.consume(delivery())
 
 
-ENFORCED = pytest.mark.parametrize("mode", [{}, {"explicit": False}], ids=["explicit", "captured"])
-
-
-@ENFORCED
 @virtual_time
-async def test_a_result_is_replayed_for_the_same_request(mode):
-    payout = Payout(**mode)
+async def test_a_result_is_replayed_for_the_same_request():
+    payout = Payout()
     assert (await payout.again_with(100), payout.done) == (Processed(100), [100])
 
 
-@ENFORCED
 @pytest.mark.parametrize("after", [[], [TransientFailure("504")]], ids=["recorded", "looked up"])
 @virtual_time
-async def test_a_result_is_never_returned_for_another_request(mode, after):
-    payout = Payout(after=after, can_look_up=True, keys_honoured_for=DAY, **mode)
+async def test_a_result_is_never_returned_for_another_request(after):
+    payout = Payout(after=after, can_look_up=True, keys_honoured_for=DAY)
     outcome = await payout.again_with(150)
     assert (ending(outcome), payout.done, await payout.alerts(payout.payer)) == ("Unaccounted", [100], [True])
     assert "another request" in outcome.description
     assert "`effects close`" in outcome.description
 
 
-@ENFORCED
 @virtual_time
-async def test_a_call_in_doubt_is_not_repeated_with_another_request(mode):
-    payout = Payout(before=[TransientFailure("504")], keys_honoured_for=DAY, **mode)
+async def test_a_call_in_doubt_is_not_repeated_with_another_request():
+    payout = Payout(before=[TransientFailure("504")], keys_honoured_for=DAY)
     outcome = await payout.again_with(150)
     assert (ending(outcome), payout.done) == ("Uncertain", [])
     assert "request has changed" in outcome.description
@@ -105,11 +104,10 @@ async def test_a_call_that_an_operator_confirmed_keeps_its_request():
     assert ending(await payout.operate(resolve_effect, "charge", Done(100))) == "Unaccounted"
 
 
-@ENFORCED
 @pytest.mark.parametrize("failure", [NotPerformed("429"), Refused("no funds"), TransientFailure("504")], ids=repr)
 @virtual_time
-async def test_the_request_may_change_if_the_call_did_not_happen(mode, failure):
-    payout = Payout(before=[failure], can_look_up=True, keys_honoured_for=DAY, **mode)
+async def test_the_request_may_change_if_the_call_did_not_happen(failure):
+    payout = Payout(before=[failure], can_look_up=True, keys_honoured_for=DAY)
     assert (await payout.again_with(150), payout.done, await payout.listed()) == (Processed(150), [150], [])
 
 
@@ -138,10 +136,9 @@ async def test_lifting_helps_only_once_the_request_is_the_same_again():
     assert (await payout.operate(lift_refusal), payout.done) == (Processed(100), [100])
 
 
-@ENFORCED
 @virtual_time
-async def test_an_operator_can_accept_a_result_for_the_new_request(mode):
-    payout = Payout(**mode)
+async def test_an_operator_can_accept_a_result_for_the_new_request():
+    payout = Payout()
     await payout.again_with(150)
     assert await payout.operate(resolve_effect, "charge", Done("topped up"), correct=True) == Processed("topped up")
     assert payout.done == [100]
@@ -154,17 +151,6 @@ async def test_an_operator_can_close_the_message():
     assert (ending(await payout.operate(close_claim)), await payout.listed()) == ("Refused", [])
 
 
-@virtual_time
-async def test_changed_bound_values_are_named_with_the_remedy():
-    payout = Payout(explicit=False)
-    outcome = await payout.again_with(150)
-    assert "(changed: argument 1)" in outcome.description
-    assert "request=" in outcome.description
-
-    payout.explicit = True
-    assert (await payout.operate(lift_refusal), payout.done) == (Processed(100), [100])
-
-
 @pytest.mark.parametrize("explicit", [True, False])
 @virtual_time
 async def test_adding_or_removing_the_request_strands_no_claim(explicit):
@@ -175,20 +161,22 @@ async def test_adding_or_removing_the_request_strands_no_claim(explicit):
     assert await payout.payer.consume(delivery(attempt=2)) == Processed(100)
 
 
-@pytest.mark.parametrize("request_", [None, {"iban": "DE02120300000000202051"}])
 @virtual_time
-async def test_a_claim_holds_no_value_of_the_request(request_):
+async def test_a_claim_holds_no_value_of_the_request():
     bench = EffectBench()
 
     async def transfer(iban, key):
         raise TransientFailure("504")
 
     async def pay(_, work):
-        await work.effect("charge", partial(transfer, "DE02120300000000202051"), request=request_)
+        await work.effect(
+            "charge", partial(transfer, "DE02120300000000202051"), request=Transfer("DE02120300000000202051")
+        )
 
     await bench.running(pay).consume(delivery())
     (claim,) = await bench.listed()
-    assert claim.marker.effects["charge"].request or claim.marker.effects["charge"].bound
+    assert claim.marker.effects["charge"].request
+    assert claim.marker.effects["charge"].essence
     assert "DE0212" not in json.dumps(claim.document.body)
 
 
@@ -235,21 +223,6 @@ async def test_a_request_without_a_json_form_fails_before_the_call(request_):
     assert bench.done == []
 
 
-async def test_an_implementation_of_the_protocols_receives_no_new_argument():
-    class Plain:
-        async def effect(self, name, perform):
-            return await perform(name)
-
-    class Recorded(Plain):
-        async def completed_effect(self, name, key=None):
-            return None
-
-    bench = EffectBench()
-    for effects in (Plain(), Recorded()):
-        work = UnitOfWork(bench.memory, "1", effects=effects)
-        assert await work.effect("charge", bench.call("ch"), request=1) == "ch"
-
-
 @virtual_time
 async def test_a_loop_over_different_requests_needs_keys():
     bench = EffectBench()
@@ -280,21 +253,74 @@ async def test_a_loop_over_equal_items_fails_even_if_caught(request_, rebuild):
     assert (bench.done, len(await bench.listed())) == (["ch"], 1)
 
 
-@pytest.mark.parametrize("explicit", [True, False])
-@pytest.mark.parametrize("failure", [TransientFailure("504"), NotPerformed("429"), Refused("no")], ids=repr)
+@pytest.mark.parametrize(
+    ("request_", "failure"),
+    [
+        (5, TransientFailure("504")),
+        (5, NotPerformed("429")),
+        (5, Refused("no")),
+        (None, TransientFailure("504")),
+        (None, NotPerformed("429")),
+    ],
+    ids=repr,
+)
 @virtual_time
-async def test_a_retry_loop_is_no_mistake(explicit, failure):
+async def test_a_retry_loop_is_no_mistake(request_, failure):
     bench = EffectBench()
     calls = {"charge": bench.call("charge"), "ship": bench.call("ship", before=[failure])}
 
     async def order(_, work):
         for _ in range(3):
             with suppress(TransientFailure, Refused):
-                return [await work.effect(name, partial(calls[name]), request=explicit or None) for name in calls]
+                return [await work.effect(name, partial(calls[name]), request=request_) for name in calls]
         return "refused"
 
     outcome = await bench.running(order, keys_honoured_for=DAY).consume(delivery())
     assert outcome == Processed("refused" if isinstance(failure, Refused) else ["charge", "ship"])
+
+
+@virtual_time
+async def test_without_requests_a_loop_does_not_take_one_refusal_for_every_item():
+    bench = EffectBench()
+
+    async def pay(_, work):
+        for card, failures in (("declined", [Refused("no")]), ("good", [])):
+            with suppress(Refused):
+                await work.effect("charge", bench.call(card, before=failures), request=None)
+
+    with pytest.raises(LikelyMistake, match="key=item"):
+        await bench.running(pay).consume(delivery(), patience=0)
+
+
+@pytest.mark.parametrize(("failure", "repeatable"), [(Refused("no"), False), (ConnectionError(), True)], ids=repr)
+@virtual_time
+async def test_without_requests_a_failure_that_needs_no_retry_hides_no_missing_key(failure, repeatable):
+    bench = EffectBench()
+
+    async def pay(_, work):
+        for item in "ab":
+            await work.effect("charge", bench.call(item), request=None)
+            with suppress(Refused, ConnectionError):
+                await work.effect("mail", bench.call("mail", before=[failure]), key=item, request=item)
+
+    consumer = bench.consumer(handler=pay, effects=[Effect(name="charge"), Effect(name="mail", repeatable=repeatable)])
+    with pytest.raises(LikelyMistake, match="key=item"):
+        await consumer.consume(delivery(), patience=0)
+
+
+@pytest.mark.parametrize("repeatable", [False, True])
+@virtual_time
+async def test_without_requests_one_failure_allows_one_retry(repeatable):
+    bench, failures = EffectBench(), [NotPerformed("429")]
+
+    async def pay(_, work):
+        for item in "aab":
+            with suppress(NotPerformed):
+                await work.effect("charge", bench.call(item, before=failures), request=None)
+
+    with pytest.raises(LikelyMistake, match="key=item"):
+        await bench.running(pay, repeatable=repeatable).consume(delivery(), patience=0)
+    assert bench.done == ["a"]
 
 
 @virtual_time
@@ -314,8 +340,8 @@ async def test_a_retry_with_the_same_request_may_bind_other_values():
 async def test_a_handler_cannot_change_a_recorded_result():
     bench, outages = EffectBench(), [TransientFailure("later")]
 
-    async def pay(_, work):
-        lines = await work.effect("charge", bench.call(["paid"]))
+    async def pay(message, work):
+        lines = await work.effect("charge", bench.call(["paid"]), request=message)
         lines.append("mine")
         if outages:
             raise outages.pop()
@@ -339,23 +365,6 @@ async def test_a_new_message_costs_one_write_for_each_call_and_no_read(calls):
     assert requests == ["commit"] * (calls + 1)
 
 
-class Client:
-    calls = 0
-
-
-@dataclass
-class CountingClient:
-    calls: int
-
-    def send(self): ...
-
-
-class ModelClient(BaseModel):
-    calls: int
-
-    async def send(self): ...
-
-
 @dataclass
 class Amount:
     cents: int
@@ -363,55 +372,6 @@ class Amount:
 
 class Order(BaseModel):
     cents: int
-
-
-@virtual_time
-async def test_clients_and_values_that_a_call_changes_are_not_reported():
-    bench, log, outages = EffectBench(), [], [TransientFailure("later")] * 2
-
-    async def charge(*arguments):
-        log.append(arguments[-1])
-
-    async def pay(_, work):
-        runs = len(outages)
-        clients = Client(), CountingClient(runs), ModelClient(calls=runs), {"session": Client(), "cents": 5}, work
-        await work.effect("charge", partial(charge, *clients))
-        if outages:
-            raise outages.pop()
-
-    assert await bench.running(pay).consume(delivery()) == Processed(None)
-    assert len(log) == 1
-
-
-def nested(cents):
-    def send(key):
-        return cents
-
-    return lambda key: send(key)
-
-
-@pytest.mark.parametrize(
-    "bind",
-    [
-        lambda cents: partial(print, cents),
-        lambda cents: partial(print, amount=Decimal(cents)),
-        lambda cents: partial(print, Amount(cents)),
-        lambda cents: partial(print, Order(cents=cents)),
-        lambda cents: partial(print, {"client": Client(), "lines": [{cents}]}),
-        lambda cents: lambda key: cents,
-        lambda cents: lambda key, amount=cents: amount,
-        nested,
-    ],
-)
-def test_a_plain_value_is_found_wherever_it_is_bound(bind):
-    assert bound_digests(bind(100)) == bound_digests(bind(100)) != bound_digests(bind(150))
-
-
-def test_huge_and_circular_values_are_not_compared():
-    circle = []
-    circle.append(circle)
-    assert list(bound_digests(partial(print, circle, list(range(5000)), 1))) == ["argument 3"]
-    assert len(bound_digests(partial(print, *range(100)))) == 16
 
 
 def test_equal_requests_have_one_digest():
@@ -429,17 +389,15 @@ def test_a_secret_is_part_of_the_request():
 
 def test_the_stored_digests_do_not_change():
     assert request_digest({"cents": 100, "to": "é"}) == "7660996243794d2ca03cd048e5b86325"
-    assert bound_digests(partial(print, {"cents": 100})) == {"argument 1": "2d98fd44841f"}
 
 
 _OTHER_PROCESS = """
-from functools import partial
 from pydantic import BaseModel, Field
-from shared.idempotency.effects.requests import bound_digests, request_digest
+from shared.idempotency.effects.requests import request_digest
 class Mail(BaseModel):
     to: set[str] = Field(alias="To")
 request = {"mails": [Mail(To=set("abcdefgh"))]}
-print(request_digest(request), bound_digests(partial(print, request)))
+print(request_digest(request))
 """
 
 
