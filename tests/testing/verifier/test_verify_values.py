@@ -55,9 +55,10 @@ async def test_a_payout_of_an_outdated_balance_fails(call):
     assert "CRASHES" not in report
 
 
-async def test_an_argument_outside_the_explicit_request_may_change():
+@pytest.mark.parametrize("request_", ["everything", None])
+async def test_an_argument_outside_the_request_may_change(request_):
     def call(work, balance):
-        return work.effect("pay", partial(transfer, log=balance["cents"]), request="everything")
+        return work.effect("pay", partial(transfer, log=balance["cents"]), request=request_)
 
     assert not (await verify(payout_app(call, strict=True), **PAYOUT, schedules=0)).warnings
 
