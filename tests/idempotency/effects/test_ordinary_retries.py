@@ -297,4 +297,4 @@ async def test_a_call_that_0_15_has_started_is_repeated_with_its_key(stored):
     document.body["marker"]["effects"]["charge"] = {"begunAt": step["begunAt"], **stored}
     await shop.memory.commit("1", [Upsert(document.id, document.body)])
 
-    await shop.assert_paid_once(await shop.settle())
+    await shop.assert_paid_once(await shop.payer.consume(traced(delivery({"cents": 500}, attempt=2))))
