@@ -275,7 +275,7 @@ async def test_a_retry_loop_is_no_mistake(request_, failure):
                 return [await work.effect(name, partial(calls[name]), request=request_) for name in calls]
         return "refused"
 
-    outcome = await bench.running(order, keys_honoured_for=DAY).consume(delivery())
+    outcome = await bench.running(order, keys_honoured_for=DAY).consume(delivery(), patience=0)
     assert outcome == Processed("refused" if isinstance(failure, Refused) else ["charge", "ship"])
 
 
