@@ -259,9 +259,7 @@ def test_the_advice_that_version_0_13_0_stored_is_dropped_from_a_cause(cause, ad
 
 
 def test_the_advice_for_another_request_is_dropped_from_a_cause():
-    assert cause_of(other_request("charge", "k", ["cents"], is_explicit=True).description).endswith(
-        "Nothing was committed."
-    )
+    assert cause_of(other_request("charge", "k").description).endswith("Nothing was committed.")
 
 
 def test_events_that_are_linked_in_a_cycle_are_all_kept():

@@ -69,8 +69,9 @@ async def test_a_relisted_claim_equals_one_that_this_version_writes(hotel):
         async def pickup(key):
             raise Refused("The provider refused the call.")
 
-        await work.effect("charge", charge, request=message)
-        await work.effect("pickup", pickup, request=message)
+        # The relisted claim comes from a release that stored no requests.
+        await work.effect("charge", charge, request=None)
+        await work.effect("pickup", pickup, request=None)
 
     def state(document):
         marker = document.body["marker"]
