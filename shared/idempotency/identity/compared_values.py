@@ -16,6 +16,7 @@ from typing import Any
 from ..errors import Unstorable
 from ..storage.serialization import to_json
 
+_UNCHANGED = (str, int, bool, type(None))
 _WRITTEN_AS_TEXT = (PurePath, timedelta, IPv4Address, IPv6Address, IPv4Network, IPv6Network)
 
 
@@ -43,6 +44,8 @@ def _canonical(dumped: Any, original: Any, without_null_fields: bool) -> object:
 
     Pydantic writes a set in the order of its hashes, which differs between processes. Cosmos DB returns 1.0 as 1.
     """
+    if type(original) in _UNCHANGED and type(dumped) is type(original):
+        return dumped
     if getattr(original, "__pydantic_root_model__", False):
         original = original.root
     if hasattr(original, "get_secret_value"):  # Pydantic writes every secret as the same asterisks.
@@ -79,7 +82,7 @@ def _members(original: object, dumped: Mapping[Any, object]) -> Iterable[object]
 
 
 def _key(name: object) -> str:
-    dumped = to_json(name)
+    dumped = name if type(name) is str else to_json(name)
     return dumped if isinstance(dumped, str) else _text(dumped)
 
 

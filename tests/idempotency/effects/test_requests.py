@@ -25,11 +25,15 @@ from shared.idempotency import (
     lift_refusal,
     resolve_effect,
 )
-from shared.idempotency.effects.requests import request_digest
+from shared.idempotency.effects.requests import digest_and_essence
 from tests.support.counter import delivery
 from tests.support.effect_bench import EffectBench, ending, virtual_time
 
 DAY = timedelta(days=1)
+
+
+def request_digest(request):
+    return digest_and_essence(request)[0]
 
 
 @dataclass
@@ -393,11 +397,11 @@ def test_the_stored_digests_do_not_change():
 
 _OTHER_PROCESS = """
 from pydantic import BaseModel, Field
-from shared.idempotency.effects.requests import request_digest
+from shared.idempotency.effects.requests import digest_and_essence
 class Mail(BaseModel):
     to: set[str] = Field(alias="To")
 request = {"mails": [Mail(To=set("abcdefgh"))]}
-print(request_digest(request))
+print(digest_and_essence(request)[0])
 """
 
 
