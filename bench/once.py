@@ -67,7 +67,7 @@ def pairs(container: ContainerProxy, table: TableClient) -> dict[str, Pair]:
 
     def pair(prepare: Callable[[ServiceBusMessage], Any], theirs: Callable[[Any], None], **options: Any) -> Pair:
         name = f"once-{len(app.declarations.once)}"
-        ours = app.once(name, **{"in_doubt": "repeat", **options})(lambda argument: None)  # noqa: ARG005
+        ours = app.once(name, **{"fingerprint": "content", "in_doubt": "repeat", **options})(lambda argument: None)  # noqa: ARG005
         variant = partial(Variant, prepare=prepare, threads=True)
         return variant(name=name, handle=ours), variant(name=f"Powertools beside {name}", handle=theirs)
 

@@ -1,7 +1,8 @@
 """Protects each item of a batch with `once`, for Event Hubs, Service Bus, the change feed, Kafka and SQL.
 
 A trigger can redeliver an item in another batch, so `once` is on a helper that handles one item. Every helper passes
-`in_doubt="repeat"`, because `save` overwrites an item by its id, and so does no harm twice.
+`in_doubt="repeat"`, because `save` overwrites an item by its id, and so does no harm twice. Each gets its
+item as it arrived, so `fingerprint="content"` compares all of it.
 
 Each loop treats two kinds of exception differently:
 
@@ -55,7 +56,7 @@ def set_aside(body: bytes) -> None:
         container.upload_blob(name, body, overwrite=True)
 
 
-@app.once("save-reading", identity=id_in_body, in_doubt="repeat")
+@app.once("save-reading", identity=id_in_body, fingerprint="content", in_doubt="repeat")
 def save_reading(event: func.EventHubEvent) -> dict[str, Any]:
     reading = json.loads(event.get_body())
     save(reading)
@@ -90,7 +91,7 @@ def read_batch(events: List[func.EventHubEvent]) -> str:  # noqa: UP006
     return json.dumps(notices)  # The host sends each element as a message.
 
 
-@app.once("save-return", identity=id_in_body, in_doubt="repeat")
+@app.once("save-return", identity=id_in_body, fingerprint="content", in_doubt="repeat")
 def save_return(message: func.ServiceBusMessage) -> None:
     save(json.loads(message.get_body()))
 
@@ -107,7 +108,12 @@ def read_returns(messages: List[func.ServiceBusMessage]) -> None:  # noqa: UP006
             set_aside(message.get_body())
 
 
-@app.once("save-product", identity=lambda document: (document["id"], document["_etag"]), in_doubt="repeat")
+@app.once(
+    "save-product",
+    identity=lambda document: (document["id"], document["_etag"]),
+    fingerprint="content",
+    in_doubt="repeat",
+)
 def save_product(document: func.Document) -> None:
     save(dict(document))
 
@@ -128,7 +134,7 @@ def read_products(documents: func.DocumentList) -> None:
             set_aside(document.to_json().encode())
 
 
-@app.once("save-click", identity=id_in_body, in_doubt="repeat")
+@app.once("save-click", identity=id_in_body, fingerprint="content", in_doubt="repeat")
 def save_click(event: func.KafkaEvent) -> None:
     save(json.loads(event.get_body()))
 
@@ -146,7 +152,12 @@ def read_clicks(events: List[func.KafkaEvent]) -> None:  # noqa: UP006
             set_aside(event.get_body())
 
 
-@app.once("save-customer", identity=lambda change: (change["Item"]["Id"], change["Item"]["Version"]), in_doubt="repeat")
+@app.once(
+    "save-customer",
+    identity=lambda change: (change["Item"]["Id"], change["Item"]["Version"]),
+    fingerprint="content",
+    in_doubt="repeat",
+)
 def save_customer(change: dict[str, Any]) -> None:
     save({"id": change["Item"]["Id"], "row": change["Item"]})
 

@@ -86,13 +86,13 @@ def on_invoice(message: func.QueueMessage) -> None:
     send_invoice(message.get_body().decode())
 
 
-@app.once("send-invoice", identity=lambda invoice: invoice, in_doubt="repeat")
+@app.once("send-invoice", identity=lambda invoice: invoice, fingerprint="content", in_doubt="repeat")
 def send_invoice(invoice: str) -> None:
     with Path(__file__).with_name("ledger.txt").open("a") as file:
         print(invoice, file=file)
 
 
-@app.once("send-mail", identity=lambda invoice: invoice, container=keys, in_doubt="repeat")
+@app.once("send-mail", identity=lambda invoice: invoice, container=keys, fingerprint="content", in_doubt="repeat")
 def send_mail(invoice: str) -> None:
     with Path(__file__).with_name("mails.txt").open("a") as file:
         print(invoice, file=file)

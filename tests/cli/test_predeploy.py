@@ -350,7 +350,9 @@ def test_required_settings_are_checked_against_those_of_the_function_app(cli):
 
 def test_the_connections_that_the_app_would_refuse_are_errors(cli):
     cli("init")
-    append("function_app.py", "app.once('work', identity=str, in_doubt='repeat')(lambda message: None)\n")
+    append(
+        "function_app.py", "app.once('work', identity=str, fingerprint=None, in_doubt='repeat')(lambda message: None)\n"
+    )
     cli("topology")
     assert refused(cli, CONNECTIONS) == []
     assert refused(cli, {}) == []

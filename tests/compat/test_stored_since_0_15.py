@@ -14,7 +14,7 @@ from shared.parking.storage_account import KeyedAccount, connect
 from shared.parking.table import TableParkingLot
 from tests.cli.conftest import requirements_check  # noqa: F401
 from tests.compat.clinic_app import FAR_FUTURE, START, Clinic
-from tests.compat.conftest import since
+from tests.compat.conftest import give_trigger, since
 from tests.compat.once_app import OnceApp
 from tests.compat.program import PARKED, word
 from tests.compat.timers_app import WEEKLY, Timers, day
@@ -139,7 +139,15 @@ async def test_a_signed_in_user_does_not_get_the_response_of_another_caller(once
     assert status == 422
 
 
-async def test_a_helpers_once_key_keeps_the_fingerprint_of_its_argument(once):
+async def test_a_helpers_default_fingerprint_is_not_compared(release_a3c08d3e, monkeypatch):
+    monkeypatch.setenv("AzureWebJobsStorage", release_a3c08d3e.settings["AzureWebJobsStorage"])
+    assert await OnceApp("processed again").mail({"id": "finished", "to": "another address"}) == "recorded"
+
+
+async def test_the_once_key_of_a_function_with_a_trigger_keeps_its_default_fingerprint(once):
+    give_trigger(once.app, once.mail)
+    assert await once.mail({"id": "finished"}) == "recorded"
+
     with pytest.raises(lib.FingerprintMismatch):
         await once.mail({"id": "finished", "to": "another address"})
 

@@ -57,7 +57,7 @@ def ledger(folder, environment):
 
 def readings(folder, environment):
     identity = 'lambda event: __import__("json").loads(event.get_body())["id"]'
-    once = f'@app.once("save-reading", identity={identity}, in_doubt="repeat")'
+    once = f'@app.once("save-reading", identity={identity}, fingerprint="content", in_doubt="repeat")'
     with running("readings", folder, environment, protected("save", once)) as app:
         app.send("readings --partition-key d --times 3", {"id": "a"})
         app.dev.until(r'(?s)(duplicate "a".*){2}store_readings: succeeded')

@@ -47,7 +47,9 @@ def imported():
 async def runs_for(source, messages):
     names = imported()
     app, runs = IdempotentApp(), []
-    work = app.once("work", identity=eval(source, names), in_doubt="repeat")(lambda message: runs.append(message))  # noqa: S307
+    identity = eval(source, names)  # noqa: S307
+    protect = app.once("work", identity=identity, fingerprint="content", in_doubt="repeat")
+    work = protect(lambda message: runs.append(message))
     harness = Harness(app)
     for message in messages:
         await harness.call(work, message)

@@ -370,7 +370,7 @@ async def deliver_twice(shop, function):
 
 @pytest.mark.parametrize(("catches", "calls"), [(True, []), (False, ["o1"])])
 async def test_once_skips_the_copy_of_a_function_that_caught_its_failure(shop, catches, calls):
-    @shop.app.once("order", identity=str, in_doubt="repeat")
+    @shop.app.once("order", identity=str, fingerprint="content", in_doubt="repeat")
     async def order(id):
         with suppress(ConnectionError) if catches else nullcontext():
             shop.fail_once(ConnectionError)
@@ -386,9 +386,9 @@ async def test_once_repeats_a_failed_functions_steps_except_those_in_helpers(sho
         return await shop.charge(id)
 
     if has_helper:
-        charge = shop.app.once("charge", identity=str, in_doubt="stop_on_error")(charge)
+        charge = shop.app.once("charge", identity=str, fingerprint="content", in_doubt="stop_on_error")(charge)
 
-    @shop.app.once("order", identity=str, in_doubt="repeat")
+    @shop.app.once("order", identity=str, fingerprint="content", in_doubt="repeat")
     async def order(id):
         receipt = await charge(id)
         shop.fail_once(ConnectionError)
@@ -402,12 +402,12 @@ async def test_once_repeats_a_failed_functions_steps_except_those_in_helpers(sho
 async def test_the_caller_of_a_helper_that_has_failed_does_not_continue(shop):
     sent = []
 
-    @shop.app.once("charge", identity=str, in_doubt="stop_on_error")
+    @shop.app.once("charge", identity=str, fingerprint="content", in_doubt="stop_on_error")
     async def charge(id):
         await shop.charge(id)
         raise ConnectionError("The response was lost.")
 
-    @shop.app.once("order", identity=str, in_doubt="repeat")
+    @shop.app.once("order", identity=str, fingerprint="content", in_doubt="repeat")
     async def order(id):
         receipt = await charge(id)
         sent.append(f"Paid {receipt}")
@@ -419,7 +419,7 @@ async def test_the_caller_of_a_helper_that_has_failed_does_not_continue(shop):
 
 @pytest.mark.parametrize("raises", [False, True])
 async def test_a_helpers_decline_is_reported_only_if_it_is_raised(shop, raises):
-    @shop.app.once("mail", identity=str, in_doubt="stop_on_error")
+    @shop.app.once("mail", identity=str, fingerprint="content", in_doubt="stop_on_error")
     async def mail(id):
         if raises:
             raise RuntimeError("The address is unknown.")

@@ -53,6 +53,6 @@ named.container("%Customers%", partition_key="/customer")
 named.table("%Accounts%", partition_key="/customer")
 
 
-@named.once("greet", identity=lambda name: name, in_doubt="repeat")
+@named.once("greet", identity=lambda name: name, fingerprint="content", in_doubt="repeat")
 def greet(name: str) -> str:
     return f"Hello, {name}."

@@ -11,7 +11,7 @@ from shared.app import IdempotentBlueprint
 app, blueprint = func.FunctionApp(), IdempotentBlueprint(database="bank", strict=False)
 accounts = blueprint.container("accounts", partition_key="/account")
 
-@blueprint.once("save", identity=str, in_doubt="repeat")
+@blueprint.once("save", identity=str, fingerprint="content", in_doubt="repeat")
 def save(item): ...
 
 @blueprint.event_hub_message_trigger("events", "Hubs", "doors", cardinality="many")

@@ -169,7 +169,7 @@ def protected(kind, code=fail, **options):
     def declare(app):
         trigger = TRIGGERS[kind]
 
-        @app.once("work", **{"identity": lambda _: "id", "in_doubt": "repeat"} | options)
+        @app.once("work", **{"identity": lambda _: "id", "fingerprint": "content", "in_doubt": "repeat"} | options)
         def work(message):
             code()
 

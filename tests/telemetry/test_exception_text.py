@@ -87,7 +87,7 @@ async def test_rejections_transient_failures_and_the_librarys_errors_keep_their_
 
 async def test_the_error_of_a_built_in_function_is_not_taken_for_the_librarys(log_of):
     def declare(app):
-        work = app.once("work", identity=int, in_doubt="repeat")(lambda message: None)
+        work = app.once("work", identity=int, fingerprint="content", in_doubt="repeat")(lambda message: None)
         return lambda harness: harness.call(work, MARK)
 
     log = await log_of(declare)

@@ -71,7 +71,7 @@ async def test_a_call_in_doubt_is_logged_with_the_providers_error(error, caplog)
 def test_a_rejection_of_a_once_function_that_is_called_directly_is_logged(caplog):
     app = IdempotentApp()
 
-    @app.once("mail", identity=lambda message: message.get("id"), in_doubt="repeat")
+    @app.once("mail", identity=lambda message: message.get("id"), fingerprint="content", in_doubt="repeat")
     def mail(message: dict): ...
 
     with Harness(app):

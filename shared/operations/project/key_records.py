@@ -69,7 +69,7 @@ def _types_record(consumer: ConsumerDeclaration, digest: Digest) -> KeyRecord:
 
 
 def _once_record(once: OnceDeclaration, digest: Digest) -> KeyRecord:
-    functions = {"identity": once.identity, "fingerprint": once.fingerprint}
+    functions = {"identity": once.identity, "fingerprint": once.selector}
     digests = {name: f"function {digest(each)}" for name, each in functions.items() if each}
     return {"container": once.container.name, **digests}
 

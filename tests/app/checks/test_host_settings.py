@@ -40,7 +40,7 @@ def once(app, trigger, **binding):
 
 
 def helper(app, trigger, *, is_visible=True, **binding):
-    @app.once("work", identity=lambda message: "id", in_doubt="repeat")
+    @app.once("work", identity=lambda message: "id", fingerprint="content", in_doubt="repeat")
     def work(message): ...
 
     steps = {"work": work}

@@ -29,7 +29,7 @@ async def connect():
 
     def services(text):
         app, settings = IdempotentApp(), {"AzureWebJobsStorage": text}
-        app.once("send", identity=str, in_doubt="repeat")(lambda id: None)
+        app.once("send", identity=str, fingerprint="content", in_doubt="repeat")(lambda id: None)
         opened.append(Services(Runtime(app, settings), Target("the test", settings)))
         return opened[-1]
 

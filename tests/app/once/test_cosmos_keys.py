@@ -17,7 +17,13 @@ class Mailer:
         self.app, self.runs = IdempotentApp(database="bank"), []
         keys = self.app.container("keys", partition_key="/key")
 
-        @self.app.once("mail", identity=lambda message: message.message_id, container=keys, in_doubt="repeat")
+        @self.app.once(
+            "mail",
+            identity=lambda message: message.message_id,
+            container=keys,
+            fingerprint="content",
+            in_doubt="repeat",
+        )
         async def mail(message):
             self.runs.append(message.delivery_count)
             return len(self.runs)

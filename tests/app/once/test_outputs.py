@@ -159,7 +159,11 @@ class Function:
             work.__annotations__["return"] = value.annotation
         if outputs:
             work = app.once(
-                "work", identity=lambda message: message.get_json().get("id"), outputs=outputs, in_doubt="repeat"
+                "work",
+                identity=lambda message: message.get_json().get("id"),
+                outputs=outputs,
+                fingerprint="content",
+                in_doubt="repeat",
             )(work)
 
         if binding == "http":
@@ -310,7 +314,7 @@ async def test_a_stream_inside_the_result_of_a_helper_is_left_unread(wrap, unwra
         return wrap(lines())
 
     export.__annotations__ = {"return": annotation} if annotation else {}
-    protected = app.once("export", identity=str, in_doubt="repeat")(export)
+    protected = app.once("export", identity=str, fingerprint="content", in_doubt="repeat")(export)
     harness = Harness(app)
 
     assert list(unwrap(await harness.call(protected, "a"))) == list(lines())

@@ -175,7 +175,7 @@ async def test_a_once_function_stops_after_a_lost_response():
     app = IdempotentApp()
     runs = []
 
-    @app.once("label", identity=str, in_doubt="stop_on_error")
+    @app.once("label", identity=str, fingerprint="content", in_doubt="stop_on_error")
     async def label(parcel):
         runs.append(parcel)
         raise NotPerformed("No connection.") from httpx.ReadTimeout("slow")

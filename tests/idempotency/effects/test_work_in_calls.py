@@ -108,7 +108,9 @@ async def test_a_once_helper_that_uses_work_rejects_the_message(kind, use):
         uses[use](works[-1])
 
     app = rides(kind, steps)
-    helper = app.once("invoice", identity=str, in_doubt="repeat")(invoice if kind == "def" else async_invoice)
+    helper = app.once("invoice", identity=str, fingerprint="content", in_doubt="repeat")(
+        invoice if kind == "def" else async_invoice
+    )
     outcome = await rejection(Harness(app))
 
     assert outcome.reason is Reason.FAILED

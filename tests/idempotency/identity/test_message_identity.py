@@ -325,7 +325,9 @@ async def test_a_falsy_value_is_not_a_missing_identity(number):
 
 async def test_once_says_that_its_identity_function_returned_nothing():
     app = IdempotentApp()
-    work = app.once("work", identity=lambda invoice: invoice.get("number"), in_doubt="repeat")(lambda invoice: None)
+    work = app.once("work", identity=lambda invoice: invoice.get("number"), fingerprint="content", in_doubt="repeat")(
+        lambda invoice: None
+    )
     harness = Harness(app)
     with pytest.raises(NoStableKey):
         await harness.call(work, {"Number": "1"})

@@ -51,7 +51,9 @@ class Function:
     def once(self):
         in_doubt = "stop_on_error" if self.name.endswith("in_doubt") else "repeat"
 
-        @self.app.once(self.name, identity=self.identity, container=self.container, in_doubt=in_doubt)
+        @self.app.once(
+            self.name, identity=self.identity, container=self.container, fingerprint="content", in_doubt=in_doubt
+        )
         async def protected(message):
             return await self.work()
 

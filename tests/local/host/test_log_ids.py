@@ -49,7 +49,7 @@ async def awaiting(req: func.HttpRequest) -> str:
     await all_tasks.wait()
     return "done"
 
-@app.once("helper", identity=lambda order: order["job"], in_doubt="repeat")
+@app.once("helper", identity=lambda order: order["job"], fingerprint="content", in_doubt="repeat")
 def helper(order):
     all_threads.wait()
     return object()  # It cannot be recorded, so `once` also logs a warning on this thread.

@@ -39,7 +39,7 @@ class Project:
         @app.on_queue("fees", **members)
         async def fee(message: dict, work): ...
 
-        @app.once("greet", identity=str, in_doubt="repeat", **retention)
+        @app.once("greet", identity=str, fingerprint="content", in_doubt="repeat", **retention)
         def greet(id): ...
 
         return app

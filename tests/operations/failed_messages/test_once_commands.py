@@ -80,7 +80,7 @@ def declare(runs):
     def refund(message: func.ServiceBusMessage):
         work(json.loads(message.get_body()))
 
-    @app.once("item", identity=lambda item: item["id"], in_doubt="stop")
+    @app.once("item", identity=lambda item: item["id"], fingerprint="content", in_doubt="stop")
     def ship(item):
         work(item)
         return "first"
@@ -109,7 +109,9 @@ def declare(runs):
     def charge(message: func.ServiceBusMessage):
         work_on_order("charge", message)
 
-    @app.once("charge-item", identity=lambda message: message.message_id, in_doubt="stop_on_error")
+    @app.once(
+        "charge-item", identity=lambda message: message.message_id, fingerprint="content", in_doubt="stop_on_error"
+    )
     def charge_item(message):
         work_on_order("charge", message)
 

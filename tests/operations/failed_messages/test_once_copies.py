@@ -78,7 +78,7 @@ class Mailer:
         async def mail_async(message):
             self.runs["async", message.message_id] += 1
 
-        @app.once("batch", identity=any_id, in_doubt="repeat")
+        @app.once("batch", identity=any_id, fingerprint="content", in_doubt="repeat")
         def helper(message):
             self.runs["batch", message.message_id] += 1
 
@@ -88,7 +88,10 @@ class Mailer:
                 helper(message)
 
         @app.once(
-            "sdk", identity=lambda message: (json.loads(str(message))["room"], message.message_id), in_doubt="repeat"
+            "sdk",
+            identity=lambda message: (json.loads(str(message))["room"], message.message_id),
+            fingerprint="content",
+            in_doubt="repeat",
         )
         def mail_sdk_type(message):
             self.runs["SDK type", message.message_id] += 1

@@ -69,7 +69,7 @@ def declare():
     @app.once("mail", identity=by_body, in_doubt="repeat")
     def mail(message: func.ServiceBusMessage): ...
 
-    @app.once("helper", identity=str, in_doubt="repeat")
+    @app.once("helper", identity=str, fingerprint="content", in_doubt="repeat")
     def helper(id): ...
 
     @app.service_bus_queue_trigger("message", "Bus", "a")

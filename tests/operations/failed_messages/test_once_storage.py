@@ -77,7 +77,7 @@ async def storage(azurite, monkeypatch):
 
 
 async def test_the_table_is_created_on_first_use_and_an_expected_copy_costs_one_request(storage, azurite):
-    work = storage.app.once("work", identity=str, in_doubt="repeat")(lambda id: uuid4().hex)
+    work = storage.app.once("work", identity=str, fingerprint="content", in_doubt="repeat")(lambda id: uuid4().hex)
     await asyncio.to_thread(work, "first")
     async with TableServiceClient.from_connection_string(azurite) as tables:
         await tables.delete_table("OnceKeys")
@@ -90,7 +90,10 @@ async def test_the_table_is_created_on_first_use_and_an_expected_copy_costs_one_
 
 
 async def test_a_new_key_needs_no_transaction(storage):
-    work, id = storage.app.once("work", identity=str, in_doubt="repeat")(lambda id: uuid4().hex), uuid4().hex
+    work, id = (
+        storage.app.once("work", identity=str, fingerprint="content", in_doubt="repeat")(lambda id: uuid4().hex),
+        uuid4().hex,
+    )
     with patch.object(
         TableClient, "submit_transaction", autospec=True, side_effect=TableClient.submit_transaction
     ) as submit:
@@ -99,7 +102,7 @@ async def test_a_new_key_needs_no_transaction(storage):
 
 
 async def test_a_table_that_is_deleted_during_the_call_still_gets_the_result(storage, azurite):
-    @storage.app.once("work", identity=str, in_doubt="repeat")
+    @storage.app.once("work", identity=str, fingerprint="content", in_doubt="repeat")
     async def work(id):
         async with TableServiceClient.from_connection_string(azurite) as tables:
             await tables.delete_table("OnceKeys")
@@ -110,7 +113,9 @@ async def test_a_table_that_is_deleted_during_the_call_still_gets_the_result(sto
 
 
 async def test_a_403_names_the_missing_role(storage, caplog):
-    work = storage.app.once("work", identity=str, wait=timedelta(seconds=0.5), in_doubt="repeat")(lambda id: id)
+    work = storage.app.once(
+        "work", identity=str, wait=timedelta(seconds=0.5), fingerprint="content", in_doubt="repeat"
+    )(lambda id: id)
     storage.status = 403
     with pytest.raises(TransientFailure, match="Storage Table Data Contributor"):
         await asyncio.to_thread(work, "a")
@@ -132,7 +137,7 @@ async def test_no_trigger_acknowledges_a_message_that_has_not_been_processed(sto
     async def work_async(message):
         work(message)
 
-    protect = app.once("work", identity=lambda _: id, wait=timedelta(), in_doubt="repeat")
+    protect = app.once("work", identity=lambda _: id, wait=timedelta(), fingerprint="content", in_doubt="repeat")
     function = protect(work_async if is_async else work)
     if trigger == "change feed":  # It receives batches, so `once` must be on a helper.
         function = looping(function, is_async)
@@ -164,7 +169,9 @@ async def test_no_trigger_acknowledges_a_message_that_has_not_been_processed(sto
 @pytest.mark.parametrize("is_async", [False, True])
 async def test_a_loop_that_catches_every_exception_cannot_hide_an_outage(storage, is_async):
     app, done = storage.app, []
-    save = app.once(uuid4().hex, identity=str, wait=timedelta(), in_doubt="repeat")(lambda item: done.append(item))
+    save = app.once(uuid4().hex, identity=str, wait=timedelta(), fingerprint="content", in_doubt="repeat")(
+        lambda item: done.append(item)
+    )
 
     def read(message):
         for item in message:
@@ -189,7 +196,9 @@ async def test_a_loop_that_catches_every_exception_cannot_hide_an_outage(storage
 
 @pytest.mark.filterwarnings("ignore:.* use of fork:DeprecationWarning:multiprocessing.popen_fork")  # on purpose
 async def test_a_forked_process_has_its_own_connections_and_leaves_those_of_its_parent_alone(storage):
-    work = storage.app.once(uuid4().hex, identity=str, wait=timedelta(), in_doubt="repeat")(lambda id: uuid4().hex)
+    work = storage.app.once(uuid4().hex, identity=str, wait=timedelta(), fingerprint="content", in_doubt="repeat")(
+        lambda id: uuid4().hex
+    )
 
     def child(expected):
         assert work("a") == expected
@@ -214,7 +223,7 @@ async def test_a_forked_process_has_its_own_connections_and_leaves_those_of_its_
 async def test_the_claim_is_renewed_while_the_function_blocks_its_event_loop(storage):
     storage.claims(lease=timedelta(seconds=0.3))
 
-    @storage.app.once(uuid4().hex, identity=str, in_doubt="repeat")
+    @storage.app.once(uuid4().hex, identity=str, fingerprint="content", in_doubt="repeat")
     async def work(id):
         deadline, claimed = time.monotonic() + 30, storage.requests
         while storage.requests < claimed + 3 and time.monotonic() < deadline:
