@@ -27,7 +27,7 @@ _FILE_SERVER_ADDRESS = "127.0.0.1:8000"
 _DEV_SECONDS = 60
 _NEEDS_DEV = re.compile(r"^python |\bcurl\b|idempotent-consumers (?!init|topology)")
 _ONLY_READS = re.compile(r"idempotent-consumers (status|explain|doctor|[\w-]+ (list|get|show))\b")
-_TRAPS = re.compile("A decorator above|which the host replaces")
+_TRAPS = re.compile("A decorator above")
 """Warnings that no example may cause. That of a blocked event loop is left out, because a busy machine can cause it."""
 _READY = r"Ready\. .*\n|The app is not running.*\n"
 

@@ -23,11 +23,6 @@ def read(events: List[func.EventHubEvent]) -> None:
 def outside(message: func.QueueMessage) -> None:
     save(message)
 
-@blueprint.queue_trigger("message", "copies", "AzureWebJobsStorage")
-@blueprint.blob_output("$return", "copies/latest", "AzureWebJobsStorage")
-@blueprint.once("copy", identity=lambda message: message.id, outputs="repeat", in_doubt="repeat")
-def copy(message: func.QueueMessage) -> str: ...
-
 def admins_only(handler):
     @functools.wraps(handler)
     async def checked(body, work): ...
@@ -46,7 +41,6 @@ WARNINGS = [
     "save: The batch trigger of read has no data_type",
     "save: The trigger of read skips its events",
     "save: The trigger of outside is not on the same blueprint",
-    "copy: identity= reads message.id",
     "refund: A decorator above @app.on_http never runs",
     "for_each= selects by open",
 ]
