@@ -7,6 +7,7 @@ import pytest
 from azure.data.tables import TableClient
 from azure.eventhub import EventData, EventHubProducerClient
 from azure.servicebus import ServiceBusClient, ServiceBusMessage
+from azure.servicebus.amqp import AmqpAnnotatedMessage
 
 from tests.docs.pages import ROOT
 from tests.support.dev import run, running_dev
@@ -31,11 +32,16 @@ async def withdrawn(message: dict, work):
 
 
 @app.on_subscription("filtered", "audit", subject="Opened", **accounts)
-async def by_label(message: dict, work): ...
+async def by_label(message: dict, work):
+    work.upsert({"id": "opened"})
+
+
+@app.on_subscription("ordered", "audit", subject="Opened", sessions=True, **accounts)
+async def in_order(message: dict, work): ...
 
 
 @app.on_subscription(
-    "advised", "audit", subject="Opened", subject_from=SystemProperty("subject"), ignore=["*"], **accounts
+    "unfiltered", "audit", subject="Opened", subject_from=SystemProperty("subject"), ignore=["*"], **accounts
 )
 async def by_event_type(message: dict, work): ...
 
@@ -94,20 +100,53 @@ def test_a_type_reaches_its_handler_from_a_text_or_a_binary_property(folder, sou
     wait_until(lambda: {"Opened", "T3BlbmVk"} <= ids_in(folder, source))
 
 
-def test_the_hint_for_an_event_without_a_subject_gets_it_processed(folder):
-    def send(topic, *options, body):
-        ((result,),) = run(folder, "send", topic, "--wait", "90", *options, body=body)["copies"]
-        return result
+OPENED = {"specversion": "1.0", "source": "bank", "type": "Opened"}
+DATA = {"account": "a"}
 
-    attributes, data = {"specversion": "1.0", "source": "bank", "type": "Opened"}, {"account": "a"}
-    structured = attributes | {"id": "structured", "data": data}
-    binary = [f"--property=cloudEvents:{name}={value}" for name, value in (attributes | {"id": "binary"}).items()]
 
-    hint = send("filtered", body=structured)["detail"]
-    assert 'subject_from=SystemProperty("subject") and ignore=["*"], run `topology`, and follow' in hint
-    assert send("filtered", "--subject", "Closed", body=data)["detail"].endswith("may need --subject.")
-    results = send("advised", body=structured), send("advised", *binary, body=data)
-    assert [each["outcome"] for each in results] == ["processed"] * 2
+def result_of(folder, topic, *options, body):
+    ((result,),) = run(folder, "send", topic, "--wait", "90", *options, body=body)["copies"]
+    return result
+
+
+@pytest.mark.parametrize("topic", ["filtered", "unfiltered"])
+def test_an_event_without_a_subject_is_processed(folder, topic):
+    properties = [f"--property=cloudEvents:{name}={value}" for name, value in (OPENED | {"id": "binary"}).items()]
+
+    structured = result_of(folder, topic, body=OPENED | {"id": "structured", "data": DATA})
+    binary = result_of(folder, topic, *properties, body=DATA)
+
+    assert [structured["outcome"], binary["outcome"]] == ["processed"] * 2
+
+
+def test_an_event_with_an_empty_subject_is_processed(folder):
+    event = OPENED | {"id": "empty", "data": {"account": "empty"}}
+    message = AmqpAnnotatedMessage(data_body=json.dumps(event).encode(), properties={"subject": ""})
+
+    with ServiceBusClient.from_connection_string(setting(folder, "ServiceBusConnection")) as client:
+        client.get_topic_sender("filtered").send_messages(message)
+
+    wait_until(lambda: "opened" in ids_in(folder, "empty"))
+
+
+def test_a_message_without_a_type_is_dead_lettered_and_its_copy_needs_no_subject(folder, tmp_path):
+    assert result_of(folder, "filtered", "--id", "untyped", body={"account": "repaired"})["outcome"] == "rejected"
+    wait_until(lambda: "has no type" in json.dumps(run(folder, "dead-letters", "list")))
+    event = tmp_path / "event.json"
+    event.write_text(json.dumps(OPENED | {"id": "untyped", "data": {"account": "repaired"}}))
+
+    (result,) = run(folder, "dead-letters", "resubmit", "untyped", "--body", str(event), "--why", "test")["results"]
+
+    assert result["risks"] == []
+    wait_until(lambda: "opened" in ids_in(folder, "repaired"))
+
+
+def test_send_explains_a_message_that_no_rule_selects(folder):
+    in_session = result_of(folder, "ordered", "--session", "s", body=OPENED | {"id": "lost", "data": DATA})
+    of_other_type = result_of(folder, "filtered", "--subject", "Closed", body=DATA)
+
+    assert "sys.Label IS NULL" in in_session["detail"]
+    assert of_other_type["detail"].endswith("may need --subject.")
 
 
 def test_send_shows_how_each_type_ends_and_an_unknown_one_can_be_resubmitted(folder):

@@ -5,6 +5,8 @@ import json
 from collections import Counter
 from itertools import pairwise, permutations
 
+from shared.app.infrastructure.rules import NO_SUBJECT
+
 from .arm import Deployment
 
 SUBJECTS = ("Placed", "Paid", "Shipped", "other")
@@ -74,7 +76,8 @@ def _copies(rules):
 
 def _matches(rule, subject):
     if rule["filterType"] == "SqlFilter":
-        return {"1=1": True, "1=0": False}[rule["sqlFilter"]["sqlExpression"]]
+        results = {"1=1": True, "1=0": False, NO_SUBJECT["sqlExpression"]: not subject}
+        return results[rule["sqlFilter"]["sqlExpression"]]
     return rule["correlationFilter"]["label"] == subject
 
 

@@ -423,12 +423,12 @@ def test_a_subscription_with_sessions_gets_an_ordered_topic(check, resource_mana
 
 
 BILLING = "examples/billing"
-RECORDING_AZ = 'az() { printf "\'%s\' " "$@"; echo; }'
+RECORDING_AZ = r'az() { printf "%s\t" "$@"; echo; }'
 
 
 def run_az(owner, line):
     """Apply one command of the guide. Each must have exactly these options, which the Azure CLI 2.91 has too."""
-    words = shlex.split(line)
+    words = line.rstrip("\t").split("\t")
     start = next(index for index, word in enumerate(words) if word.startswith("--"))
     command = " ".join(words[:start])
     options = dict(zip(words[start::2], words[start + 1 :: 2], strict=True))
@@ -453,9 +453,11 @@ def run_az_servicebus(owner, command, subscription, take):
             deadLetteringOnMessageExpiration=json.loads(take("--enable-dead-lettering-on-message-expiration")),
             defaultMessageTimeToLive=take("--default-message-time-to-live"),
         )
+    elif command == "rule create" and (name := take("--name")) == "topology-no-subject":
+        owner.put_rule(subscription, name, {"sqlExpression": take("--filter-sql-expression")})
     elif command == "rule create":
         assert take("--filter-type") == "CorrelationFilter"  # Without it, the CLI ignores the label.
-        owner.put_rule(subscription, take("--name"), {"correlationFilter": {"label": take("--label")}})
+        owner.put_rule(subscription, name, {"correlationFilter": {"label": take("--label")}})
     else:
         assert command == "rule delete"
         owner.remove_rule(subscription, take("--name"))

@@ -27,6 +27,8 @@ topic subscription create --name billing --max-delivery-count 100 \
   --enable-dead-lettering-on-message-expiration true --default-message-time-to-live P7D &&
   topic subscription rule create --subscription-name billing --name Refunded-117f6a7c \
     --filter-type CorrelationFilter --label Refunded &&
+  topic subscription rule create --subscription-name billing --name topology-no-subject \
+    --filter-sql-expression "sys.Label IS NULL OR sys.Label = ''" &&
   assign "$APP_ID" ServicePrincipal Owner shop-events/subscriptions/billing &&
   assign "$OPERATORS_ID" Group Receiver shop-events/subscriptions/billing &&
   assign "$OPERATORS_ID" Group Sender shop-events &&

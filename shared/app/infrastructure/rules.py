@@ -1,5 +1,6 @@
 """Models the rules of a Service Bus subscription in topology.json."""
 
+import json
 from dataclasses import dataclass, fields
 from typing import Annotated, ClassVar
 
@@ -13,6 +14,15 @@ TO_RECEIVE_ALL = (
     "To receive every message, replace the subscription's rules in topology.json with "
     f'"rules": {{"{RESERVED_RULE}": {{"sqlExpression": "1=1"}}}}, and provision.'
 )
+NO_SUBJECT_RULE = "topology-no-subject"
+"""The rule that `topology` adds beside those for `subject=`, and removes where it would do harm."""
+NO_SUBJECT = {"sqlExpression": "sys.Label IS NULL OR sys.Label = ''"}
+EVENTS_WITHOUT_SUBJECT = (
+    "If the real producer sends CloudEvents without a Service Bus subject, the rules for subject= drop them. To "
+    f'receive them, add "no-subject": {json.dumps(NO_SUBJECT)} to the subscription\'s rules in topology.json, and '
+    "provision. A message that has no type at all is then rejected, which blocks its session if it has one."
+)
+"""Advice for a trial message that has no subject. Adding one would make the trial pass, and hide the loss."""
 
 type _Value = Annotated[str, Field(strict=True, min_length=1)]
 type _Sql = Annotated[str, Field(strict=True, min_length=1, max_length=1024)]
@@ -64,3 +74,11 @@ class Rule:
     def __post_init__(self) -> None:
         if (self.correlation_filter is None) == (self.sql_expression is None):
             raise ValueError("A rule needs either correlationFilter or sqlExpression.")
+
+    @property
+    def selected_subjects(self) -> list[str | None]:
+        """The values of a message's subject that this rule selects. It is empty if the rule does anything else."""
+        label = self.correlation_filter.label if self.correlation_filter else None
+        if label and self == Rule(correlation_filter=CorrelationFilter(label=label)):
+            return [label]
+        return [None, ""] if self == Rule(sql_expression=NO_SUBJECT["sqlExpression"]) else []

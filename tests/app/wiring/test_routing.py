@@ -512,11 +512,21 @@ async def test_a_replay_routes_its_messages_and_counts_the_ignored_ones(tmp_path
     assert len(replay.failures.listed) == (3 if dry_run else 1)
 
 
-@pytest.mark.parametrize(("subjects", "processed"), [(["Refunded"], 1), (["Refunded", "Paid"], 0)])
-async def test_a_replayed_file_may_omit_only_the_single_subject_of_a_subscription(tmp_path, subjects, processed):
+@pytest.mark.parametrize(
+    ("subjects", "topology", "processed"),
+    [
+        (["Refunded"], rules("Refunded"), 1),
+        (["Refunded", "Paid"], rules("Refunded", "Paid"), 0),
+        (["Refunded"], Topology(), 0),
+    ],
+    ids=["one subject", "two subjects", "also messages without a subject"],
+)
+async def test_a_replayed_file_may_omit_only_the_single_subject_of_a_subscription(
+    tmp_path, subjects, topology, processed
+):
     lines = [{"messageId": "1", "body": BODY}, {"messageId": "2", "subject": "Ordered", "body": BODY}]
     (tmp_path / "a.jsonl").write_text("".join(f"{json.dumps(each)}\n" for each in lines))
-    consumer = running(declare(new_app(), deposited, "subscription", subject=subjects))[0].consumer
+    consumer = running(declare(new_app(topology=topology), deposited, "subscription", subject=subjects))[0].consumer
     journal = Journal(None, "ledger", dry_run=False)
     replay = Replay(consumer, lambda _: LineReader("events", 2**20), journal, past_retention=True)
 
@@ -571,7 +581,8 @@ def test_each_subject_gets_a_rule_with_an_ordinary_name():
 
     assert "$Default" not in rules_of(grown)
     assert rules_of(single).items() < rules_of(grown).items()
-    assert [each.correlation_filter.label for each in rules_of(grown).values()] == ["Deposited", "Withdrawn", "Fee"]
+    selected = [each.selected_subjects for each in rules_of(grown).values()]
+    assert selected == [["Deposited"], [None, ""], ["Withdrawn"], ["Fee"]]
     assert [each.split(" of ")[0] for each in grown.declarations.drift] == [
         "the rule for 'Withdrawn'",
         "the rule for 'Fee'",

@@ -11,6 +11,7 @@ import pytest
 from azure.servicebus import ServiceBusMessage
 
 from shared.app import IdempotentApp, Topology
+from shared.app.infrastructure.rules import NO_SUBJECT
 from shared.idempotency import Refused, UnitOfWork
 from shared.operations.doctor import event_hubs, service_bus
 from shared.operations.environment.services import Services
@@ -287,6 +288,7 @@ def readers_of_sales(topic, settings):
 
 
 REFUNDS = {"subscriptions": {"tax": {"rules": {"refunds": {"correlationFilter": {"label": "Refunded"}}}}}}
+ALSO_UNLABELLED = {"subscriptions": {"tax": {"rules": REFUNDS["subscriptions"]["tax"]["rules"] | {"none": NO_SUBJECT}}}}
 
 
 @pytest.mark.parametrize(
@@ -296,6 +298,9 @@ REFUNDS = {"subscriptions": {"tax": {"rules": {"refunds": {"correlationFilter": 
         ({"readersThatSkipCopies": ["Mail"]}, {}, "Paid", ""),
         (REFUNDS, {}, "Paid", "reaches sales/mail,"),
         (REFUNDS, {}, "Refunded", "reaches sales/mail and sales/tax,"),
+        (REFUNDS, {}, None, "reaches sales/mail,"),
+        (ALSO_UNLABELLED, {}, "Paid", "reaches sales/mail,"),
+        (ALSO_UNLABELLED, {}, None, "reaches sales/mail and sales/tax,"),
         ({"readersThatSkipCopies": ["mail"]}, EXISTING, "Paid", "reaches any reader in the existing namespace"),
         ({"readersThatSkipCopies": ["*"]}, EXISTING, "Paid", ""),
     ],
