@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from shared.operations.project.key_changes import KeyChange, KeyComparison
+from shared.app.keys.changes import KeyChange, KeyComparison
 from tests.docs.pages import ROOT
 
 FILE = Path("topology.json")

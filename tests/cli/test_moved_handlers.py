@@ -6,9 +6,9 @@ from pathlib import Path
 import pytest
 
 from shared.app import Adapters, IdempotentApp, Runtime
+from shared.app.keys.changes import compare_keys
+from shared.app.keys.records import key_records
 from shared.idempotency import Delivery, Duplicate
-from shared.operations.project.key_changes import compare_keys
-from shared.operations.project.key_records import key_records
 from shared.stores.memory import MemoryStore
 
 PAID = {"subject": "Paid"}

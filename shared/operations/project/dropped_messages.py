@@ -8,9 +8,9 @@ from ...app.infrastructure.guarantees import shared_ids
 from ...app.infrastructure.merge import rule_name
 from ...app.infrastructure.rules import TO_RECEIVE_ALL
 from ...app.infrastructure.topology import Subscription
+from ...app.keys.changes import KeyComparison
+from ...app.keys.records import TYPES, TYPES_FROM, KeyRecord
 from ...app.wiring.routing import subscription_of
-from .key_changes import KeyComparison
-from .key_records import TYPES, TYPES_FROM, KeyRecord
 
 
 def drop_warnings(declarations: Declarations, keys: KeyComparison, moved: Collection[str]) -> Iterator[str]:

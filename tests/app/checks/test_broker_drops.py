@@ -3,13 +3,13 @@
 import pytest
 
 from shared.app import DeclarationError, IdempotentApp, Topology
+from shared.app.keys.changes import KEYS, compare_keys
 from shared.idempotency import BodyField, State, SystemProperty
 from shared.idempotency.diagnostics.mistakes import warn_once
 from shared.operations.doctor import guarantees
 from shared.operations.doctor.checks import run_check
 from shared.operations.environment.services import Services
 from shared.operations.environment.target import Target
-from shared.operations.project.key_changes import KEYS, compare_keys
 
 NO_DETECTION = {"duplicateDetectionHistoryTimeWindow": None}
 LISTED = {"queues": {"in": {}}}

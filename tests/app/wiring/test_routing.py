@@ -19,6 +19,8 @@ from shared.app import (
     Topology,
     declarations_of,
 )
+from shared.app.keys.changes import compare_keys
+from shared.app.keys.records import key_records
 from shared.idempotency import (
     ApplicationProperty,
     BodyField,
@@ -40,11 +42,8 @@ from shared.idempotency import (
 )
 from shared.idempotency.identity.identification import partition_of
 from shared.idempotency.routing import Routing
-from shared.operations.errors import InvalidRequest
 from shared.operations.failed_messages.identification import deliveries_of, key_of
 from shared.operations.failed_messages.prediction import Advice, predict, read_only
-from shared.operations.project.key_changes import compare_keys
-from shared.operations.project.key_records import key_records
 from shared.operations.replay.files import files_at
 from shared.operations.replay.inputs import delivered_subjects
 from shared.operations.replay.journal import Journal
@@ -444,7 +443,7 @@ def test_replacing_every_type_changes_no_key_but_the_source_is_still_compared():
 
 @pytest.mark.parametrize("types", ["A", "7", "[7]"])
 def test_a_damaged_list_of_types_is_refused(types):
-    with pytest.raises(InvalidRequest, match="damaged"):
+    with pytest.raises(DeclarationError, match="damaged"):
         compare_keys(ledger().declarations, {"keys": {"ledger": {"types": types}}})
 
 

@@ -5,12 +5,12 @@ import re
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
-from ...app.checks.shared_sources import OWN_OPTIONS
-from ...app.declarations import SETTING_REFERENCE, ConsumerDeclaration, Declarations, Trigger, default_name
 from ...idempotency.routing import is_ignored
-from ..errors import InvalidRequest
+from ..checks.shared_sources import OWN_OPTIONS
+from ..declarations import SETTING_REFERENCE, ConsumerDeclaration, Declarations, Trigger, default_name
+from ..errors import DeclarationError
 from .code_digest import old_digest
-from .key_records import FOR_TYPE, IGNORED_TYPES, TYPES, TYPES_FROM, KeyRecord, key_records
+from .records import FOR_TYPE, IGNORED_TYPES, TYPES, TYPES_FROM, KeyRecord, key_records
 
 KEYS = "keys"
 """The records are inside `deployment`, which the app ignores, so an earlier release can still load the file."""
@@ -82,10 +82,10 @@ class KeyComparison:
 
 
 def compare_keys(declarations: Declarations, deployment: Mapping[str, object]) -> KeyComparison:
-    """Raises `InvalidRequest` if the records in topology.json have been damaged."""
+    """Raises `DeclarationError` if the records in topology.json have been damaged."""
     written, current = deployment.get(KEYS, {}), key_records(declarations)
     if not isinstance(written, dict) or not all(map(_is_record, written.values())):
-        raise InvalidRequest(f"deployment.{KEYS} in topology.json is damaged. Restore it, or delete it.")
+        raise DeclarationError(f"deployment.{KEYS} in topology.json is damaged. Restore it, or delete it.")
     recorded = _with_current_digests(written, current, key_records(declarations, old_digest))
     changes: list[KeyChange] = []
     removed = {name: record for name, record in recorded.items() if name not in current}

@@ -4,8 +4,8 @@ import ast
 
 import pytest
 
-from shared.operations.project.code_digest import code_digest, old_digest
-from shared.operations.project.syntax_text import syntax_text
+from shared.app.keys.code_digest import code_digest, old_digest
+from shared.app.keys.syntax_text import syntax_text
 
 from .key_functions import FUNCTIONS
 

@@ -9,9 +9,9 @@ import pytest
 from pydantic import AfterValidator, AliasChoices, AliasPath, BaseModel, Field, StringConstraints, model_validator
 
 from shared.app import IdempotentApp, declarations_of
+from shared.app.keys.records import key_records
 from shared.idempotency import Effect, Ignore, Include, Versions
 from shared.idempotency.identity.selectors import ApplicationProperty, BodyField, EventAttribute, Header, SystemProperty
-from shared.operations.project.key_records import key_records
 
 type Reference = NewType("Reference", UUID)
 DEFAULTS = {

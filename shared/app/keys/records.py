@@ -17,14 +17,14 @@ from typing import Annotated, Any, Literal, NewType, TypeAliasType, Union, get_a
 
 from pydantic_core import PydanticUndefined
 
-from ...app.declarations import ConsumerDeclaration, Declarations, Trigger
-from ...app.messages.model_fields import ModelField, member_types, model_fields, model_validators
-from ...app.once.declaration import OnceDeclaration
-from ...app.wiring.renaming import earlier_parameters
 from ...idempotency import Ignore, Include, Versions
 from ...idempotency.identity.selectors import Selector
 from ...idempotency.ordering.versions import whole_partition
 from ...idempotency.storage.serialization import to_json
+from ..declarations import ConsumerDeclaration, Declarations, Trigger
+from ..messages.model_fields import ModelField, member_types, model_fields, model_validators
+from ..once.declaration import OnceDeclaration
+from ..wiring.renaming import earlier_parameters
 from .code_digest import code_digest, source_parts
 
 type KeyRecord = dict[str, str]
