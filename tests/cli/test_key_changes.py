@@ -286,9 +286,15 @@ def test_damaged_records_are_refused(cli, damaged):
     assert (code, "deployment.keys" in json.dumps(result)) == (2, True)
 
 
-def test_dev_is_told_of_the_change():
-    edit("ref: str", "ref: UUID")
-    command, environment = [sys.executable, "-m", "shared.cli.dev_plan", "ic"], os.environ | {"PYTHONPATH": str(ROOT)}
-    plan = subprocess.run(command, env=environment, capture_output=True, check=True, timeout=60)  # noqa: S603
+@pytest.mark.parametrize("options", [[], ["--no-host"]], ids=["its own host", "Core Tools"])
+@pytest.mark.parametrize("strict", [True, False])
+def test_dev_refuses_the_change(strict, options):
+    edit("ref: str", "ref: UUID", 'database="bank"', f'database="bank", strict={strict}')
+    command = [sys.executable, "-m", "shared.cli.dev_plan", "ic", *options]
+    environment = os.environ | {"PYTHONPATH": str(ROOT)}
+
+    plan = subprocess.run(command, env=environment, capture_output=True, text=True, timeout=60)  # noqa: S603
+
+    assert (plan.returncode, plan.stdout) == (1, "")
     expected = {"    recorded: field ref: str", "    now:      field ref: UUID", "  ic topology --accept-keys"}
-    assert expected < set(json.loads(plan.stdout)["warnings"])
+    assert expected < set(plan.stderr.splitlines())

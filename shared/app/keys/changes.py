@@ -76,7 +76,7 @@ class KeyComparison:
             "The code has changed how messages are recognised, compared with topology.json:",
             *(line for change in self.changes for line in change.lines()),
             *([other_python] if has_old_digest else []),
-            "If every message keeps its values, or no earlier message can arrive again, accept the change:",
+            "If every message keeps its values, or none can arrive again, as in an undeployed app, accept the change:",
             f"  {program} topology --accept-keys",
         ]
 
