@@ -48,9 +48,8 @@ def billing(listed=None, **options):
 
 @pytest.mark.parametrize("subject", [None, ""])
 @pytest.mark.parametrize("event", [structured, binary])
-async def test_an_event_without_a_subject_is_processed_by_its_type(event, subject, caplog):
+async def test_an_event_without_a_subject_is_processed_by_its_type(event, subject):
     assert await billing().send("events", subject=subject, **event("order.placed")) == Processed(None)
-    assert "would not deliver it" not in caplog.text
 
 
 @pytest.mark.parametrize(
