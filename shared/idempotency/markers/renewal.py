@@ -2,6 +2,7 @@
 
 A source that sends a copy may go on sending them, as a job does that lists the same file every day. If the marker's
 life counted only from the first delivery, the message would run again at the end of each retention period.
+A delivery with other content renews the marker too, or an item that was edited would run again.
 """
 
 from dataclasses import replace

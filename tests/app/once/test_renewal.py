@@ -1,12 +1,13 @@
-"""With the default retention, copies keep a finished key."""
+"""With the default retention, every call with a finished key keeps it."""
 
+from contextlib import suppress
 from datetime import timedelta
 
 import azure.functions as func
 import pytest
 
 from shared.app import IdempotentApp
-from shared.idempotency import TransientFailure
+from shared.idempotency import FingerprintMismatch, TransientFailure
 from shared.testing import Harness
 
 from .triggers import Storage
@@ -17,7 +18,7 @@ def polled(**options):
     app = IdempotentApp(strict=True)
     runs = []
 
-    @app.once("import", identity=lambda _: "prices.csv", in_doubt="repeat", **options)
+    @app.once("import", identity=lambda _: "prices.csv", fingerprint="content", in_doubt="repeat", **options)
     def import_file(file):
         runs.append(file)
         return len(runs)
@@ -42,6 +43,17 @@ async def test_copies_for_four_months(options, argument, days_apart, runs):
         result = await harness.call(import_file, argument)
         await harness.advance(timedelta(days=days_apart))
     assert result == runs
+
+
+@pytest.mark.parametrize(("options", "runs"), [({}, 1), ({"retention": timedelta(days=28)}, 4)])
+async def test_an_edited_item_that_is_listed_for_four_months(options, runs):
+    harness, import_file = polled(**options)
+    results = set()
+    for day in range(0, 120, 3):
+        with suppress(FingerprintMismatch):
+            results.add(await harness.call(import_file, "corrected" if day else "first"))
+        await harness.advance(timedelta(days=3))
+    assert len(results) == runs
 
 
 async def test_daily_copies_write_once_a_week_and_a_failed_write_fails_no_copy():

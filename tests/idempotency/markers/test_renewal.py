@@ -1,4 +1,4 @@
-"""With the default retention, copies keep a consumer's marker."""
+"""With the default retention, every delivery of an id keeps a consumer's marker."""
 
 from dataclasses import replace
 from datetime import timedelta
@@ -6,7 +6,7 @@ from datetime import timedelta
 import pytest
 
 from shared.app import Adapters, IdempotentApp, Runtime
-from shared.idempotency import Duplicate, Effect, InboxMarker, Processed, RetentionWindow, TransientFailure
+from shared.idempotency import Duplicate, Effect, InboxMarker, Processed, Rejected, RetentionWindow, TransientFailure
 from shared.operations.failed_messages.prediction import Advice, predict
 from shared.testing import Harness
 from tests.support.counter import DAY, delivery, kinds, many
@@ -60,7 +60,8 @@ async def test_retries_of_a_request_do_not_keep_its_response():
     assert (await harness.get("books", "acme", "total"))["bookings"] == 2
 
 
-async def test_copies_keep_a_deleted_entity_deleted():
+@pytest.mark.parametrize(("edit", "outcome"), [({}, Duplicate), ({"note": "corrected"}, Rejected)])
+async def test_an_id_that_is_sent_again_keeps_a_deleted_entity_deleted(edit, outcome):
     app, common = books()
 
     @app.on_queue("invoices", identity="number", entity_id="number", **common)
@@ -77,7 +78,7 @@ async def test_copies_keep_a_deleted_entity_deleted():
     await harness.send("erasures", INVOICE)
     for _ in range(12):
         await harness.advance(timedelta(days=10))
-        assert isinstance(await harness.send("invoices", INVOICE), Duplicate)
+        assert isinstance(await harness.send("invoices", INVOICE | edit), outcome)
 
 
 async def test_redeliveries_cost_a_request_only_when_the_renewal_is_due(inbox):
@@ -130,14 +131,54 @@ async def test_a_failed_renewal_fails_no_copy(inbox):
     assert not inbox.store.on_commit
 
 
-async def test_other_content_under_the_id_renews_nothing(inbox):
-    consumer = inbox.consumer(renews=True)
-    await consumer.consume(delivery())
-    inbox.clock.advance(3 * QUARTER)
-    await consumer.consume(delivery({"amount": 6}))
+@pytest.mark.parametrize(
+    ("trigger", "options", "bookings"),
+    [
+        ("on_queue", {}, 1),
+        ("on_queue", {"sessions": True}, 1),
+        ("on_event_hub", {}, 1),
+        ("on_queue", {"retention": timedelta(days=28)}, 4),
+    ],
+    ids=["a queue", "sessions", "a hub", "a chosen retention"],
+)
+@pytest.mark.parametrize("store", ["container", "table"])
+async def test_an_edited_item_that_is_sent_for_four_months(store, trigger, options, bookings):
+    app = IdempotentApp(database="shop")
+    container = getattr(app, store)("books", partition_key="/firm")
+    getattr(app, trigger)("invoices", identity="number", container=container, partition="firm", **options)(book)
+    session = {"session_id": "s1"} if "sessions" in options else {}
 
-    inbox.clock.advance(QUARTER)
-    assert isinstance(await consumer.consume(delivery({"amount": 6})), Processed)
+    harness = Harness(app)
+    for day in range(0, 120, 3):
+        await harness.send("invoices", INVOICE | {"note": "corrected" if day else "first"}, **session)
+        await harness.advance(timedelta(days=3))
+    assert (await harness.get("books", "acme", "total"))["bookings"] == bookings
+
+
+async def test_a_batch_of_edited_items_keeps_its_markers(inbox):
+    consumer = inbox.consumer(renews=True)
+    assert kinds(await consumer.consume_all(many(3))) == [Processed] * 3
+
+    edited = [replace(message, body=b'{"amount": 6}') for message in many(3)]
+    for _ in range(4):
+        inbox.clock.advance(3 * QUARTER)
+        assert kinds(await consumer.consume_all(edited)) == [Rejected] * 3
+
+
+async def test_a_cached_marker_rejects_other_content_only_until_its_renewal_is_due(inbox):
+    app, common = books()
+    app.on_queue("invoices", **common | {"container": app.container("accounts", partition_key="/account")})(book)
+    adapters = Adapters(store=lambda _: inbox.store, clock=inbox.clock)
+    consumer = Runtime(app, {}, adapters).consumers["invoices"].consumer
+    await consumer.consume(delivery(INVOICE))
+
+    renewed_on = []
+    for day in range(1, 60):
+        inbox.clock.advance(DAY.seconds)
+        inbox.store.calls.clear()
+        assert isinstance(await consumer.consume(delivery(INVOICE | {"note": "corrected"}, attempt=2)), Rejected)
+        renewed_on += [day] * inbox.store.calls.count("commit")
+    assert renewed_on == list(range(7, 60, 7))
 
 
 async def test_a_renewal_drops_the_results_and_takes_a_raised_retention(inbox):
