@@ -10,6 +10,8 @@ from datetime import datetime, timedelta
 
 from ..storage.store import Document, Replace
 from .marker import FIELD, Marker
+from .placement import InboxMarker, Placement
+from .tombstones import is_tombstone
 
 RENEWED_AT = "renewedAt"
 """The document field, beside the marker, that holds the time of the last renewal."""
@@ -45,7 +47,24 @@ def renewal_of(document: Document, marker: Marker | None, now: datetime) -> Repl
     return Replace(document.id, {**document.body, RENEWED_AT: now.isoformat()}, document.etag, ttl=document.ttl)
 
 
-def without_results(renewal: Replace, marker: Marker) -> Replace:
+def is_renewable(document: Document, placement: Placement) -> bool:
+    """Whether a document holds only a marker. The other fields and the time to live of an entity are the app's."""
+    return bool(placement.documents) or is_tombstone(document.body)
+
+
+def renewal_by_consumer(
+    key: str, document: Document, marker: Marker, placement: Placement, now: datetime
+) -> Replace | None:
+    """Like `renewal_of`, for a consumer that has received a message with the digest `key`."""
+    is_own = is_renewable(document, placement) and document.body[FIELD]["key"] == key
+    renewal = renewal_of(document, marker, now) if is_own else None
+    if renewal and isinstance(placement, InboxMarker):
+        # The commands judge a message's age by the current retention, which may have been raised.
+        renewal = replace(renewal, ttl=max(renewal.ttl or 0, placement.retention.seconds))
+    return renewal and _without_results(renewal, marker)
+
+
+def _without_results(renewal: Replace, marker: Marker) -> Replace:
     """Remove what the handler and its calls returned, so that copies do not keep personal data for ever."""
     stored = {**renewal.body[FIELD], "result": None}
     if marker.effects:

@@ -7,7 +7,7 @@ import azure.functions as func
 import pytest
 
 from shared.app import IdempotentApp
-from shared.idempotency import FingerprintMismatch, TransientFailure
+from shared.idempotency import FingerprintMismatch, Malformed, TransientFailure
 from shared.testing import Harness
 
 from .triggers import Storage
@@ -18,7 +18,7 @@ def polled(**options):
     app = IdempotentApp(strict=True)
     runs = []
 
-    @app.once("import", identity=lambda _: "prices.csv", fingerprint="content", in_doubt="repeat", **options)
+    @app.once("import", identity=lambda _: "prices.csv", in_doubt="repeat", **{"fingerprint": "content"} | options)
     def import_file(file):
         runs.append(file)
         return len(runs)
@@ -54,6 +54,17 @@ async def test_an_edited_item_that_is_listed_for_four_months(options, runs):
             results.add(await harness.call(import_file, "corrected" if day else "first"))
         await harness.advance(timedelta(days=3))
     assert len(results) == runs
+
+
+async def test_an_item_whose_content_is_unusable_for_two_months_keeps_its_key():
+    harness, import_file = polled(fingerprint=lambda file: file["size"])
+    await harness.call(import_file, {"size": 5})
+    for _ in range(6):
+        await harness.advance(timedelta(days=10))
+        with pytest.raises(Malformed):
+            await harness.call(import_file, {})
+
+    assert await harness.call(import_file, {"size": 5}) == 1
 
 
 async def test_daily_copies_write_once_a_week_and_a_failed_write_fails_no_copy():

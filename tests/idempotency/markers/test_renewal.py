@@ -4,6 +4,7 @@ from dataclasses import replace
 from datetime import timedelta
 
 import pytest
+from pydantic import BaseModel
 
 from shared.app import Adapters, IdempotentApp, Runtime
 from shared.idempotency import Duplicate, Effect, InboxMarker, Processed, Rejected, RetentionWindow, TransientFailure
@@ -153,6 +154,29 @@ async def test_an_edited_item_that_is_sent_for_four_months(store, trigger, optio
         await harness.send("invoices", INVOICE | {"note": "corrected" if day else "first"}, **session)
         await harness.advance(timedelta(days=3))
     assert (await harness.get("books", "acme", "total"))["bookings"] == bookings
+
+
+class Invoice(BaseModel):
+    firm: str
+    number: str
+    cents: int
+
+
+@pytest.mark.parametrize("trigger", ["on_queue", "on_event_hub"])
+async def test_an_item_that_is_invalid_for_two_months_is_still_a_duplicate_when_it_is_corrected(trigger):
+    app, common = books()
+
+    @getattr(app, trigger)("invoices", identity="number", **common)
+    async def file_invoice(invoice: Invoice, work): ...
+
+    harness = Harness(app)
+    valid = {"firm": "acme", "number": "7", "cents": 500}
+    await harness.send("invoices", valid)
+    for _ in range(6):
+        await harness.advance(timedelta(days=10))
+        assert (await harness.send("invoices", valid | {"cents": "n/a"})).reason == "Malformed"
+
+    assert isinstance(await harness.send("invoices", valid), Duplicate)
 
 
 async def test_a_batch_of_edited_items_keeps_its_markers(inbox):
