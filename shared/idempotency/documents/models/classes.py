@@ -15,7 +15,7 @@ from .hints import parts_of, resolved_hint, tags_of
 type Config = Mapping[str, Any]
 type Value = tuple[Any, Any]
 """A written value and its JSON."""
-type Path = tuple[type | str, ...]
+type ModelPath = tuple[type | str, ...]
 """The classes and names that lead to an object, ending in its class. The items of a list share a path."""
 
 _COLLECTIONS = (list, tuple, set, frozenset, deque)
@@ -167,7 +167,7 @@ def members_of(value: Any, written: Any) -> dict[Any, Any]:
     return dict(zip(written, value.values(), strict=False))  # The keys have become strings or aliases.
 
 
-def objects_in(value: Any, written: Any, path: Path = ()) -> Iterator[tuple[Path, Any, dict[str, Any]]]:
+def objects_in(value: Any, written: Any, path: ModelPath = ()) -> Iterator[tuple[ModelPath, Any, dict[str, Any]]]:
     """Yield each model and dict in a value, with its path and its JSON."""
     value = unwrapped(value)
     if isinstance(written, dict):
