@@ -69,9 +69,19 @@ class DeclaredOptions:
     def subjects(self) -> tuple[str, ...]:
         return (self.subject,) if isinstance(self.subject, str) else tuple(dict.fromkeys(self.subject or ()))
 
+    @property
+    def partition_fields(self) -> list[str]:
+        """The message fields that `partition=` names."""
+        return [level for level in parts_of(self.partition) if isinstance(level, str)]
+
     def passed(self) -> dict[str, Any]:
         """Return the options that were passed, by name."""
         return given(**vars(self))
+
+
+def parts_of(option: object) -> list[Any]:
+    """Return the parts of an option that takes one selector or several."""
+    return list(option) if isinstance(option, tuple | list) else [option]
 
 
 def given(**values: object) -> dict[str, Any]:

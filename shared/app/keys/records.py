@@ -91,9 +91,7 @@ def _record(consumer: ConsumerDeclaration, digest: Digest) -> KeyRecord:
     }
     versions = options.versions
     selectors["versions"] = versions.of if isinstance(versions, Versions) else versions
-    levels = partition if isinstance(partition := options.partition, tuple | list) else [partition]
-    partition_fields = [each for each in levels if isinstance(each, str)]  # naming one of them keeps the counter
-    if isinstance(versions, Versions) and versions.entity not in (whole_partition, *partition_fields):
+    if isinstance(versions, Versions) and versions.entity not in (whole_partition, *options.partition_fields):
         selectors["versions entity"] = versions.entity
     if effects := sorted(each.name for each in consumer.effects if not each.repeatable):
         record["effects"] = ", ".join(effects)

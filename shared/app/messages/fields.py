@@ -129,8 +129,7 @@ def is_hook(metadata: object) -> bool:
 def field_types(message_type: Any, path: str) -> list[Any]:
     """Return the possible types of the field at a dotted path, without their type arguments.
 
-    Raises `DeclarationError` if the field does not exist or has a default factory. A generated default could differ
-    between copies of one message.
+    Raises `DeclarationError` if the field does not exist.
     """
     return [get_origin(each.annotation) or each.annotation for each in declared_types(message_type, path)]
 
