@@ -17,7 +17,7 @@ from pydantic import AfterValidator, BaseModel, Field, HttpUrl, RootModel, Secre
 from pydantic_core import core_schema
 
 from shared.app import Adapters, DeclarationError, IdempotentApp, Runtime
-from shared.idempotency import Delivery, Duplicate, LikelyMistake, Processed, TransientFailure, Versions
+from shared.idempotency import Delivery, Duplicate, LikelyMistake, Processed, Rejected, TransientFailure, Versions
 from shared.stores.memory import MemoryStore
 from shared.testing import Harness, LikelyMistakeWarning
 from tests.support.faulty_store import FaultyStore
@@ -178,9 +178,10 @@ async def test_a_field_that_the_app_converts_is_accepted(message_type, options):
     assert await Harness(app).send("q", {"owner": "o", "value": 1.5}) == Processed(["o", ["'1.5'"]])
 
 
-def test_a_validator_does_not_excuse_an_integer_partition():
-    with pytest.raises(DeclarationError, match="/p:number"):
-        app_for(message_with(Annotated[int, AfterValidator(abs)]), partition="value", strict=False)
+@pytest.mark.parametrize(("validator", "outcome"), [(str, Processed), (abs, Rejected)])
+async def test_the_message_shows_whether_a_validator_converts_an_integer_partition(validator, outcome):
+    app = app_for(message_with(Annotated[int, AfterValidator(validator)]), partition="value")
+    assert isinstance(await Harness(app).send("q", {"owner": "o", "value": 7}), outcome)
 
 
 async def test_a_secret_behind_a_property_fails_its_message():

@@ -151,7 +151,6 @@ def generator(message: dict, work):
 @pytest.mark.parametrize(
     ("handler", "remedy"),
     [
-        (functools.wraps(asynchronous)(unmarked(asynchronous)), "wrapper of each of its decorators, as `async def`"),
         (generator, "Use `return`"),
         (mistyped, "remove `async`"),
         (swapped, "swapped"),
@@ -162,9 +161,19 @@ def test_a_handler_of_the_wrong_form_is_refused_at_import(handler, remedy):
         app_for(handler)
 
 
-@pytest.mark.parametrize("hidden", [asynchronous, generator])
-async def test_a_def_whose_code_has_not_run_commits_nothing(hidden):
-    harness = harness_for(unmarked(hidden))
+async def test_a_def_may_wrap_a_coroutine_function_that_it_runs_itself():
+    @functools.wraps(asynchronous)
+    def run(message, work):
+        return asyncio.run(asynchronous(message, work))
+
+    assert await harness_for(run).send("q", BODY) == Processed(None)
+
+
+@pytest.mark.parametrize(
+    "handler", [unmarked(asynchronous), functools.wraps(asynchronous)(unmarked(asynchronous)), unmarked(generator)]
+)
+async def test_a_def_whose_code_has_not_run_commits_nothing(handler):
+    harness = harness_for(handler)
     for _ in range(2):
         with pytest.raises(TypeError, match="its code would not run"):
             await harness.send("q", BODY, message_id="m")
