@@ -59,7 +59,7 @@ async def test_the_account_is_a_host_name_without_a_port(subject):
     async def opened():
         return subject.store
 
-    late = LateStore(opened)
+    late = LateStore(opened, subject.store.partition_property)
     await late.read(subject.partition, "member")
 
     assert late.traits.account == subject.store.traits.account

@@ -11,7 +11,7 @@ from contextlib import suppress
 from ..clock import Clock
 from ..errors import CommitConflict, Doubtful, TransientFailure
 from ..markers.marker import MARKER_PREFIX
-from ..storage.partition_key import partition_key_of
+from ..storage.partition_key import PartitionKey
 from ..storage.store import TTL, Create, Document, Operation, Replace, Store, Upsert
 
 FENCE = MARKER_PREFIX + "fence"
@@ -40,8 +40,8 @@ class FenceDocument:
     @property
     def has_room(self) -> bool:
         """False if the partition can hold only one document. Its writes then conflict without a fence."""
-        key = partition_key_of(self.store)
-        return not ((key and key.includes_id) or self.store.traits.has_unique_partition_key)
+        key = PartitionKey.parse(self.store.partition_property)
+        return not (key.includes_id or self.store.traits.has_unique_partition_key)
 
     async def read_when_free(
         self, bookmark: str | None, *, together_with: Sequence[str] = (), hold: bool = False

@@ -1,7 +1,7 @@
 """Validates the partition key value and entity id that a message supplies. An invalid value rejects the message."""
 
 from ..errors import UNUSABLE_PARTITION, NoStableKey, TooLarge
-from ..storage.partition_key import partition_key_of
+from ..storage.partition_key import PartitionKey
 from ..storage.store import Store
 
 _MAX_PARTITION_BYTES = 2048
@@ -30,8 +30,8 @@ def named(value: object, what: str) -> str:
 
 def named_partition(value: object, store: Store) -> str:
     """Convert a partition key value to the string that represents it. Raises the errors of `named`, and `TooLarge`."""
-    key = partition_key_of(store)
-    if key and (not key.is_string or type(value) in (int, float)):
+    key = PartitionKey.parse(store.partition_property)
+    if not key.is_string or type(value) in (int, float):
         try:
             value = key.text(value)
         except ValueError as error:

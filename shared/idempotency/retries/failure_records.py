@@ -11,7 +11,7 @@ from datetime import datetime, timedelta
 from ..errors import CommitConflict
 from ..identity.delivery import Delivery
 from ..markers.marker import MARKER_PREFIX
-from ..storage.partition_key import partition_key_of
+from ..storage.partition_key import PartitionKey
 from ..storage.store import Create, Store
 from .history import name_of
 
@@ -31,8 +31,7 @@ async def first_failure(store: Store, consumer: str, event: Delivery, since: dat
     # The enqueued time distinguishes a resubmitted event, which gets the full time again.
     name = json.dumps([consumer, name_of(event), event.enqueued_at and event.enqueued_at.isoformat()])
     id = PREFIX + hashlib.sha256(name.encode()).hexdigest()[:40]
-    key = partition_key_of(store)
-    partition = key.placeholder(id) if key else id
+    partition = PartitionKey.parse(store.partition_property).placeholder(id)
 
     body = {"id": id, "type": _FIELD, _FIELD: {"schema": _SCHEMA, "consumer": consumer, "since": since.isoformat()}}
     ttl = min(longest, _MAX_TTL) + _SPARE_TIME
