@@ -1,14 +1,14 @@
 """Tests the refusal of declarations whose version counters would drop messages, or let old ones overwrite new ones."""
 
 import json
-from dataclasses import replace
 
 import pytest
 from pydantic import BaseModel
 
 from shared.app import Adapters, DeclarationError, IdempotentApp, Runtime
-from shared.idempotency import Processed, Stale, Versions
+from shared.idempotency import Processed, Reason, Stale, Versions
 from shared.stores.memory import MemoryStore
+from shared.testing import Harness
 from tests.support.counter import delivery
 
 PLAIN = Versions("version", entity="order")
@@ -97,15 +97,15 @@ def declare_handlers(handlers):
     return app
 
 
-NOT_STRICT = "second lacks strict=True, but shares the version counters of first"
 NOT_VERSIONED = "first declares versions=, but second, which shares its source, does not"
 HANDLER_CASES = {
-    "strict and plain": ([handler(STRICT), handler(PLAIN)], NOT_STRICT),
-    "plain and strict": ([handler(PLAIN), handler(STRICT)], "first lacks strict=True"),
-    "a time beside a number": ([handler(STRICT), handler(Versions("changed_at", entity="order"))], NOT_STRICT),
+    "strict and plain": ([handler(STRICT), handler(PLAIN)], None),
     "strict and none": ([handler(STRICT), handler(model=Change)], NOT_VERSIONED),
     "plain and none": ([handler(PLAIN), handler(model=Change)], NOT_VERSIONED),
-    "a third handler disagrees too": ([handler(STRICT), handler(PLAIN), handler(model=Change)], NOT_STRICT),
+    "a third handler disagrees too": (
+        [handler(STRICT), handler(PLAIN), handler(model=Change)],
+        "but third, which shares",
+    ),
     "a third handler is stricter": ([handler(PLAIN), handler(model=Change), handler(STRICT)], NOT_VERSIONED),
     "all strict": ([handler(STRICT, Change), handler(STRICT, Change)], None),
     "all plain": ([handler(PLAIN, Change), handler(PLAIN, Change)], None),
@@ -143,9 +143,17 @@ def test_handlers_that_disagree_about_an_entitys_versions_are_refused(handlers, 
     [("order", order_of, "a function that returns the same id"), ("tenant", lambda _: "", 'entity=lambda _: ""')],
 )
 async def test_the_advised_function_is_accepted_and_keeps_the_stored_counters(field, function, advice):
-    first = handler(Versions("version", entity=field, strict=True))
-    before = declare_handlers([first, handler(Versions("version", entity=field))])
-    after = declare_handlers([first, handler(Versions("version", entity=function))])
+    def reading_two_queues(entity):
+        app, common = shop()
+        for name, versions in (
+            ("orders", Versions("version", entity=field)),
+            ("events", Versions("version", entity=entity)),
+        ):
+            app.on_queue(name, function_name=name, versions=versions, **common)(handle)
+        return app
+
+    before = reading_two_queues(field)
+    after = reading_two_queues(function)
     assert advice in refusal_of(before)
     assert refusal_of(after) is None
 
@@ -154,6 +162,18 @@ async def test_the_advised_function_is_accepted_and_keeps_the_stored_counters(fi
     for app, version in ((before, 5), (after, 3)):
         consumer = Runtime(app, {}, Adapters(store=lambda _: store)).consumers["events"].consumer
         message = delivery({"tenant": "acme", "order": "o1", "version": version}, message_id=f"m{version}")
-        outcomes.append(await consumer.consume(replace(message, subject="second")))
+        outcomes.append(await consumer.consume(message))
 
     assert list(map(type, outcomes)) == [Processed, Stale]
+
+
+@pytest.mark.parametrize("entity", ["order", order_of])
+async def test_a_strict_version_that_another_handler_has_skipped_is_rejected_and_not_dropped(entity):
+    strict = handler(Versions("version", entity=entity, strict=True))
+    harness = Harness(declare_handlers([strict, handler(Versions("version", entity=entity))]))
+    order = {"tenant": "acme", "order": "o1"}
+    await harness.send("events", order | {"version": 2}, subject="second")
+
+    outcome = await harness.send("events", order | {"version": 1}, subject="first")
+
+    assert outcome.reason == Reason.REFUSED
