@@ -2,9 +2,10 @@
 
 import hmac
 import json
-from dataclasses import dataclass
+from dataclasses import dataclass, make_dataclass
 from datetime import UTC, datetime, time, timedelta, timezone
 from decimal import Decimal
+from typing import Annotated
 from uuid import UUID
 
 import pytest
@@ -128,6 +129,14 @@ def test_included_fields_are_checked_where_the_model_describes_the_body(wrong, r
     including(Order, wrong, parse=lambda delivery: None)
     for model in (dict, OpenOrder, WrappedOrder):
         including(model, wrong)
+
+
+def test_an_included_field_of_a_dataclass_goes_by_its_alias():
+    aliased = make_dataclass("Aliased", [("account", str), ("fee", Annotated[int, Field(alias="feeCents")])])
+
+    including(aliased, "feeCents")
+    with pytest.raises(DeclarationError, match="no JSON field 'fee'"):
+        including(aliased, "fee")
 
 
 async def test_stripe_signatures_use_virtual_time_and_failures_name_their_cause(caplog):
