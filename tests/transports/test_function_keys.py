@@ -244,3 +244,14 @@ async def test_headers_without_a_meaning_are_not_compared():
     harness = Harness(app_for(headers=["X-Forwarded-For"], meaning=None))
     first = await post(harness, "old", headers={"X-Forwarded-For": "hop-1"})
     assert (await post(harness, "old", headers={"X-Forwarded-For": "hop-2"})).json() == first.json()
+
+
+async def test_a_header_is_found_as_it_was_declared():
+    def currency_of(delivery):
+        return [delivery.headers.get("X-Currency")]
+
+    harness = Harness(app_for(headers=["X-Currency"], meaning=currency_of))
+    await post(harness, "old", headers={"x-currency": "EUR"})
+
+    assert (await post(harness, "old", headers={"X-CURRENCY": "EUR"})).status_code == 200
+    assert (await post(harness, "old", headers={"x-currency": "USD"})).status_code == 422

@@ -16,7 +16,7 @@ def _no_properties() -> Mapping[str, Property]:
 
 
 class Attributes(Mapping[str, str]):
-    """An event's attributes. Names are case-insensitive, because some transports do not keep their case."""
+    """An event's attributes, or HTTP headers. Names are case-insensitive, because transports do not keep their case."""
 
     __slots__ = ("_values",)
 
@@ -88,7 +88,7 @@ class Delivery(_KeepsParsed):
     system_properties: Mapping[str, Property] = field(default_factory=_no_properties, repr=False)
     """The properties that the broker or IoT Hub set, by AMQP name, such as `iothub-connection-device-id`."""
     headers: Mapping[str, str] = field(default_factory=dict, repr=False)
-    """The HTTP headers that the consumer declares, by lower-case name."""
+    """The HTTP headers that the consumer declares. A name can be looked up in any case."""
     query: Mapping[str, tuple[str, ...]] = field(default_factory=dict, repr=False)
     """The values of each parameter of the query string, without credentials."""
     attributes: Mapping[str, str] = field(default_factory=lambda: NO_ATTRIBUTES, repr=False, compare=False)
