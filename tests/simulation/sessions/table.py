@@ -55,6 +55,7 @@ class TableClient:
     """Replaces the SDK's client, and is as unreliable as its `Connection`."""
 
     table_name = "steps"
+    url = "https://steps.table.invalid"
 
     def __init__(self, connection, database):
         self._connection, self._database = connection, database
