@@ -21,6 +21,7 @@ from shared.idempotency import (
 from shared.idempotency.storage.store import Traits
 from shared.stores.memory import MemoryStore
 from shared.testing.verifier.choices import seeded
+from shared.transports.timers import changes
 from shared.transports.timers.progress import Progress
 from tests.support.effect_bench import LoopClock
 
@@ -107,7 +108,7 @@ class Gym:
 
     async def operate(self, command, *arguments):
         progress = await self.progress()
-        change = getattr(progress, command)(*arguments)
+        change = getattr(changes, command)(progress, *arguments)
         await progress.save()
         return change
 
