@@ -25,4 +25,4 @@ def fields(event: TimerChecked) -> Fields:
 
 def _findings(event: TimerChecked) -> list[str]:
     late = [f"overdue by {event.overdue:.0f} s"] if event.overdue > _LATE_SECONDS else []
-    return late + [f"{count:,} {state}" for state, count in event.problems.items() if count]
+    return late + [f"{count:,} {state.replace('_', ' ')}" for state, count in event.problems.items() if count]
