@@ -1,4 +1,4 @@
-"""Fits the fence into a container with unique keys.
+"""Fits the fence and a timer's record into a container with unique keys.
 
 A unique key allows only one document in a partition to lack its fields, and that may be a business document.
 """
@@ -25,11 +25,11 @@ class UniqueKeys:
         """Return whether a key has only paths of the partition key, in which all documents of a partition agree."""
         return any(set(paths) <= set(partition_key.paths) for paths in self.keys)
 
-    def fill_with_id(self, body: dict[str, Any]) -> None:
-        """Put a document's id into each path of a key for which the document has no value."""
-        for path in (path for paths in self.keys for path in paths):
+    def fill_with_id(self, body: dict[str, Any], partition_key: PartitionKey) -> None:
+        """Put a document's id into each path of a key, except for those of the partition key."""
+        for path in (path for paths in self.keys for path in paths if path not in partition_key.paths):
             *outer, name = (step.strip('"') for step in path.removeprefix("/").split("/"))
             parent = body
             for step in outer:
                 parent = parent.setdefault(step, {})
-            parent.setdefault(name, body["id"])
+            parent[name] = body["id"]

@@ -7,6 +7,7 @@ import pytest
 
 from shared.idempotency.markers.marker import MARKER_PREFIX
 from shared.idempotency.storage.partition_key import PartitionKey
+from shared.idempotency.storage.store import Listing
 from shared.stores import cosmos_sql
 from shared.stores.late import LateStore
 from shared.stores.memory import MemoryStore
@@ -30,7 +31,7 @@ async def test_partitions_are_listed_by_their_whole_key(database, orders_table, 
         await store.commit(partition, [create(id, club=id), create(f"{id}-card", club=id)])
     await store.commit(partitions[4], [create(f"{id}-guest", club="other")])
 
-    assert await store.partitions({"id": id}) == await store.partitions({"club": id}) == set(partitions[:4])
+    assert await store.partitions({"id": id}) == await store.partitions({"club": id}) == Listing(set(partitions[:4]))
 
 
 async def test_expired_deleted_and_internal_documents_list_no_partition(subject):
@@ -47,7 +48,7 @@ async def test_expired_deleted_and_internal_documents_list_no_partition(subject)
         await store.commit(f"{club}-{name}", [document])
     await subject.advance(3)
 
-    assert await store.partitions({"club": club}) == {f"{club}-kept", f"{club}-own-version"}
+    assert await store.partitions({"club": club}) == Listing({f"{club}-kept", f"{club}-own-version"})
 
 
 async def test_cosmos_db_returns_only_the_partition_keys():

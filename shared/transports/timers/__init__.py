@@ -7,6 +7,8 @@ place. The record says what is left to run. As for any message, only a marker sa
 * `firing.py` reads what the host passes to a timer's function.
 * `timetable.py` computes the times of a schedule, and `cursor.py` keeps a timer's place in them.
 * `record.py` is the stored format.
-* `scheduled.py` runs what is due. `due.py` runs a timer that lists its own occurrences with `due=`.
+* `scheduled.py` runs what is due, under the lease of `lease.py`. It gets steps from `batches.py` for the list of
+  `partitions.py`, starts them in `slots.py`, and runs each with `steps.py`.
+* `due.py` runs a timer that lists its own occurrences with `due=`.
 * `progress.py` reads and changes a record for operators and alerts.
 """

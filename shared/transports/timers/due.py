@@ -8,12 +8,13 @@ A run that has done 1,000 steps may return with work left, because that is how a
 uses all its time, and fails if that is not enough.
 """
 
-from collections.abc import AsyncGenerator, Callable, Iterator
+from collections.abc import AsyncGenerator, Callable, Collection, Iterator
 from contextlib import aclosing, contextmanager, nullcontext, suppress
 from dataclasses import dataclass
 from datetime import datetime
 from enum import Enum, auto
 from functools import partial
+from typing import Any
 
 from ...idempotency import (
     DeduplicationKey,
@@ -28,9 +29,10 @@ from ...idempotency import (
 )
 from ...idempotency.effects.scope import around_calls
 from ...idempotency.errors import RunTooLong
+from ...idempotency.storage.partition_key import PartitionKey
 from .firing import PATIENCE, raise_unless_finished
 from .lease import Holder
-from .record import Record
+from .record import Record, partition_name
 
 _ENOUGH_STEPS = 1_000
 _USABLE_SHARE = 0.8
@@ -50,6 +52,8 @@ class CatchUpConsumer[M]:
     consumer: IdempotentConsumer[M]
     due: Callable[[datetime], AsyncGenerator[Occurrence]]
     """Yields the scheduled times (occurrences) after the last processed one and up to the given time, oldest first."""
+    timers: Collection[str] = ()
+    """If it has `partition=`, the names of the timers in its container."""
 
 
 async def run_recorded[M](subscribed: CatchUpConsumer[M]) -> None:
@@ -79,6 +83,8 @@ async def _record_start(holder: Holder, record: Record) -> None:
 
     head.cursor = None  # If the timer has had no `due=` before, its place is not kept current any more.
     head.begun = head.total = 0
+    head.left_out = None
+    head.runs = {}
     holder.take(record)
     await record.save()
 
@@ -99,15 +105,44 @@ async def catch_up[M](subscribed: CatchUpConsumer[M], *, started: float | None =
     """
     consumer = subscribed.consumer
     run = _TimerRun(consumer, consumer.clock.monotonic() if started is None else started)
+    library_partitions = _LibraryPartitions(consumer, subscribed.timers)
 
     with around_calls(run.timing_call) if consumer.invocation_limit else nullcontext():
         async with aclosing(subscribed.due(consumer.clock.now())) as occurrences:
             async for occurrence in occurrences:
+                if await library_partitions.include(occurrence):
+                    continue
                 outcome = await run.process(occurrence.delivery(), PATIENCE)
                 if outcome is None:
                     break
                 raise_unless_finished(outcome)
     return run.done
+
+
+class _LibraryPartitions:
+    """The partitions that exist only for a timer's record. A `due=` that queries all partition keys yields them too."""
+
+    def __init__(self, consumer: IdempotentConsumer[Any], timers: Collection[str]) -> None:
+        self._consumer = consumer
+        self._key = PartitionKey.parse(consumer.store.partition_property)
+        self._names = [partition_name(self._key, timer) for timer in timers]
+        self._is_empty: dict[str, bool] = {}
+
+    async def include(self, occurrence: Occurrence) -> bool:
+        """Whether the occurrence's step names a timer's partition, and that has no business document."""
+        named = [self._key.placeholder(name) for name in self._names if name in occurrence.step]
+        if not named:
+            return False
+
+        delivery = occurrence.delivery()
+        try:
+            partition = self._key.text(self._consumer.handler_for(delivery).partition(delivery))
+        except Exception:  # noqa: BLE001 - the consumer meets the same error, and reports it
+            return False
+
+        if partition in named and partition not in self._is_empty:
+            self._is_empty[partition] = not await self._consumer.store.find(partition, {}, limit=1)
+        return self._is_empty.get(partition, False)
 
 
 class _Decision(Enum):

@@ -7,7 +7,7 @@ from datetime import timedelta
 import pytest
 
 from shared.testing.verifier.choices import seeded
-from shared.transports.timers import record, scheduled
+from shared.transports.timers import batches, record
 from tests.support.effect_bench import virtual_time
 from tests.support.gym import FAULTS, Gym, at, failing
 
@@ -17,7 +17,7 @@ MONTHS = list(range(2, 8))
 
 @pytest.fixture(autouse=True)
 def small_batches_and_pages(monkeypatch):
-    monkeypatch.setattr(scheduled, "_BATCH", 3)
+    monkeypatch.setattr(batches, "_BATCH", 3)
     monkeypatch.setattr(record, "_STEPS_PER_PAGE", 4)
 
 

@@ -1,0 +1,85 @@
+"""Passes one step to the timer's consumer, and decides which state its outcome leaves it in."""
+
+from datetime import timedelta
+from typing import Any, cast
+
+from ...idempotency import IdempotentConsumer, Occurrence, Reason, Rejected, TransientFailure
+from ...idempotency.errors import HandlerTimeout
+from .cursor import Cursor
+from .firing import PATIENCE, OccurrenceRejected, raise_unless_finished
+from .partitions import Partitions
+from .progress import marker_of
+from .record import MAX_CAUSE, Record, State, Step
+from .slots import Result
+
+GONE = "Its partition no longer matches for_each=. Restore the document or the filter and retry it, or skip it."
+_TOO_OLD = "It began longer ago than markers are kept, so it may have been done."
+_OTHER_KIND = "It began before for_each= was added or removed. Undo that change, or skip the step."
+_STEP_PATIENCE = 5.0
+"""The seconds for which one of many partitions is retried within a run, while it keeps the others from its slot."""
+_UNFINISHED_CALLS = (Reason.UNCERTAIN, Reason.UNACCOUNTED)
+
+
+class StepRunner:
+    """Runs the steps of one invocation, and keeps the first failure and the first rejection."""
+
+    def __init__(
+        self,
+        consumer: IdempotentConsumer[Any],
+        partitions: Partitions,
+        *,
+        retention: timedelta,
+        catch_up: bool,
+        started: float,
+    ) -> None:
+        """`started` is the invocation's start on the clock's monotonic scale."""
+        self.failure: Exception | None = None
+        self.rejection: OccurrenceRejected | None = None
+
+        self._consumer = consumer
+        self._partitions = partitions
+        self._retention = retention
+        self._catch_up = catch_up
+        self._started = started
+
+    async def run(self, record: Record, step: Step) -> Result:
+        if bool(step.partition) != bool(self._partitions.where):
+            return Result(step, State.HELD, _OTHER_KIND)
+        if step.tries > 1 and self._consumer.clock.now() - step.began > self._retention:
+            return Result(step, State.HELD, _TOO_OLD)
+
+        try:
+            if await self._partitions.is_gone(step.partition):
+                return await self._without_partition(record, step)
+            return await self._consume(step, cast(Cursor, record.head.cursor).zone_of(step.due))
+        except Exception as error:  # noqa: BLE001 - a firing raises it once the other steps have run
+            self.failure = self.failure or error
+            return Result(step, State.FAILING, _cause_of(error))
+
+    async def _consume(self, step: Step, zone: str) -> Result:
+        delivery = Occurrence(self._consumer.name, step.due, step.partition).delivery(attempt=step.tries, zone=zone)
+        patience = _STEP_PATIENCE if step.partition else PATIENCE
+        outcome = await self._consumer.consume(delivery, patience=patience, started=self._started)
+        if not isinstance(outcome, Rejected):
+            raise_unless_finished(outcome)
+            return Result(step, None)
+
+        cause = f"{outcome.reason}: {outcome.description}"
+        self.rejection = self.rejection or OccurrenceRejected(cause)
+        return Result(step, State.FAILING if outcome.reason in _UNFINISHED_CALLS else State.REJECTED, cause[:MAX_CAUSE])
+
+    async def _without_partition(self, record: Record, step: Step) -> Result:
+        """List a step that was tried, and those behind it. The handler does not run, as the partition may be erased."""
+        is_owed = step.tries > 1 or any(other.cause == GONE for other in record.steps_in(step.partition))
+        if not (is_owed and self._catch_up):
+            return Result(step, None)
+
+        marker = await marker_of(self._consumer, step)  # The step may have committed just before a crash.
+        has_committed = marker is not None and marker.claim is None
+        return Result(step, None) if has_committed else Result(step, State.REJECTED, GONE)
+
+
+def _cause_of(error: Exception) -> str:
+    """The text of an unexpected exception is left out, because it may quote a document."""
+    kind = type(error).__name__
+    return f"{kind}: {error}"[:MAX_CAUSE] if isinstance(error, TransientFailure | HandlerTimeout) else kind
