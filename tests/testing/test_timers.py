@@ -44,6 +44,34 @@ async def test_months_pass_with_an_outage_in_between(on_table):
     assert harness.now == at(1, 20) + 110 * DAY
 
 
+async def test_an_outage_before_the_first_run_is_caught_up():
+    harness = Harness(billing(invoice), now=at(1, 22))
+
+    await harness.advance(47 * DAY)
+    await harness.run_timers(30 * DAY)
+
+    assert await invoices(harness, "billing") == ["02-01-02", "03-01-02", "04-01-02"]
+
+
+async def test_a_first_run_timer_runs_only_its_own_time():
+    harness = Harness(billing(invoice), now=at(1, 22))
+
+    await harness.run_timer("billing", MAR)
+
+    assert await invoices(harness, "billing") == ["03-01-02"]
+
+
+async def test_a_time_that_the_old_schedule_keeps_runs_when_it_is_due():
+    settings = {"Schedule": "0 0 2 28 * *"}
+    harness = Harness(billing(invoice, "%Schedule%", catch_up=True), settings=settings, now=at(1, 22))
+    await harness.run_timers(14 * DAY)
+
+    settings["Schedule"] = "0 0 2 31 * *"
+    await harness.run_timers(30 * DAY)
+
+    assert await invoices(harness, "billing") == ["01-28-02", "02-28-02"]
+
+
 async def test_failed_steps_are_listed_and_retried():
     prices = {}
 
