@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 
 from shared.app.keys.changes import KeyChange, KeyComparison
+from shared.cli.main import main
 from tests.docs.pages import ROOT
 
 FILE = Path("topology.json")
@@ -266,6 +267,28 @@ def test_a_removed_consumer_is_forgotten(cli):
     edit("@app.on_timer", "# ")
     [change] = cli("topology")[1]["changes"]
     assert change.startswith("forget the keys of hourly ")
+
+
+@pytest.mark.parametrize(
+    ("edits", "asks"),
+    [
+        (('name="hourly"', 'name="closing"'), True),
+        (('"hourly", container=accounts', '"hourly", container=app.container("days", partition_key="/day")'), True),
+        (("@app.on_timer", "# "), True),
+        (('name="fee"', 'name="fees"'), False),
+        (('@app.on_queue("fees"', "# "), False),
+    ],
+    ids=["renamed timer", "moved timer", "removed timer", "renamed consumer", "removed consumer"],
+)
+def test_the_check_asks_to_finish_the_steps_of_a_timer_that_loses_its_record(edits, asks, capsys, monkeypatch):
+    monkeypatch.setattr(sys, "path", sys.path.copy())
+    monkeypatch.setattr(sys, "dont_write_bytecode", True)
+    edit(*edits)
+
+    code = main(["topology", "--check"])
+    del sys.modules["function_app"]
+
+    assert (code, "finish or skip the steps of" in capsys.readouterr().out) == (1, asks)
 
 
 @pytest.mark.parametrize("strict", [False, True])

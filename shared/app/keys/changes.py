@@ -43,6 +43,8 @@ class KeyChange:
     current: str | None
     remedy: str
     """How to keep the recorded keys."""
+    timer: str | None = None
+    """The recorded name of a timer that would lose its record."""
 
     def lines(self) -> list[str]:
         return [
@@ -51,6 +53,7 @@ class KeyChange:
             f"    now:      {self.current or 'not set'}",
             f"    {_RISKS.get(self.part.partition(FOR_TYPE)[0], _PROCESSED_AGAIN)}",
             f"    To keep the keys, {self.remedy}.",
+            *([f"    Otherwise {finish_first(self.timer)}."] if self.timer else []),
         ]
 
 
@@ -79,6 +82,15 @@ class KeyComparison:
             "If every message keeps its values, or none can arrive again, as in an undeployed app, accept the change:",
             f"  {program} topology --accept-keys",
         ]
+
+
+def finish_first(timer: str) -> str:
+    return f"finish or skip the steps of {timer} before you deploy: `timers list` shows them only until then"
+
+
+def may_be_timer(record: KeyRecord) -> bool:
+    """The record of a latest-state consumer can look the same."""
+    return not record.keys() & {"source", "identity"}
 
 
 def compare_keys(declarations: Declarations, deployment: Mapping[str, object]) -> KeyComparison:
@@ -267,14 +279,15 @@ def _changes(
     is_moved = "source" in old and "source" in new and old["source"] != new["source"]
 
     restored_name = _name_with_renamed_from(consumer, old["source"]) if consumer and is_moved else name
+    timer = old_name if consumer and consumer.trigger is Trigger.TIMER and may_be_timer(old) else None
     if restored_name != old_name:
-        yield KeyChange(function, "name", old_name, name, f"pass name={old_name!r} to the decorator")
+        yield KeyChange(function, "name", old_name, name, f"pass name={old_name!r} to the decorator", timer)
 
     subjects = consumer.subjects if consumer else ()
     for part, before, after in _pairs(old, new, subjects):
         if _needs_remedy(part, before, after, is_moved=is_moved, is_once=consumer is None):
             remedy = _remedy(part, before, after, is_moved=is_moved)
-            yield KeyChange(function, part, before, after, remedy)
+            yield KeyChange(function, part, before, after, remedy, timer if part == "container" else None)
 
 
 def _name_with_renamed_from(consumer: ConsumerDeclaration, old_source: str) -> str:
