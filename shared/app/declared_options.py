@@ -61,6 +61,7 @@ class DeclaredOptions:
     handshake: Callable[[func.HttpRequest], func.HttpResponse | None] | None = None
     for_each: Mapping[str, object] | None = None
     max_concurrency: int | None = None
+    filter_is_fixed: bool | None = None
     catch_up: bool | None = None
     every: Every | None = None
     due: Callable[[datetime], AsyncGenerator[Occurrence]] | None = None

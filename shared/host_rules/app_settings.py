@@ -2,6 +2,9 @@
 
 from collections.abc import Mapping
 
+ZONE_SETTINGS = ("WEBSITE_TIME_ZONE", "TZ")
+"""The settings that name the time zone of schedules. The first that has a value counts."""
+
 
 def find_setting(settings: Mapping[str, str], name: str) -> str | None:
     """Return a setting's value, preferring the exact spelling. The host reads `A:B` from a setting named `A__B`."""

@@ -119,7 +119,7 @@ def test_a_refused_or_misread_schedule_is_named_with_its_rule(schedule, rule):
     assert rule in problem.description
 
 
-@pytest.mark.parametrize("schedule", ["0 6 * * *", "0 */60 * * * *", "*/10 * 9 * * *", "0 0 0 30 2 *"])
+@pytest.mark.parametrize("schedule", ["0 6 * * *", "0 */60 * * * *", "*/10 * 9 * * *", "0 0 0 29 2 *"])
 def test_a_schedule_that_works_passes(schedule):
     assert found(with_timer(schedule, strict=True)) == []
 

@@ -1,11 +1,15 @@
-"""Tests the declarations of timers that are refused, and which timers get `resume_timers`."""
+"""Tests the declarations of timers that are refused, and what a timer adds to its app and needs of its settings."""
 
 import pytest
 
 from shared.app import DeclarationError, IdempotentApp
+from shared.app.checks.whole_app import setting_problems
+from shared.app.infrastructure.topology import Topology
 from shared.idempotency import Effect, Occurrence
 
 DAILY = "0 0 6 * * *"
+NEVER = "0 0 5 31 2 *"
+FLEX = {"WEBSITE_SKU": "FlexConsumption"}
 MEMBER = {"id": "member"}
 
 
@@ -34,7 +38,13 @@ def functions(schedule, key="/memberId", **options):
         (DAILY, {"for_each": {}}, "field values"),
         (DAILY, {"for_each": "member"}, "field values"),
         (DAILY, {"for_each": {"id": ["member"]}}, "same filter as `find`"),
-        (DAILY, {"for_each": {"type": "hire", "status": "out"}}, "selects by status.*catch_up=True"),
+        (DAILY, {"for_each": {"type": "hire", "status": "out"}}, "selects by status.*filter_is_fixed=True"),
+        ("%Schedule%", {"for_each": {"status": "out"}, "catch_up": True}, "selects by status.*filter_is_fixed=True"),
+        (DAILY, {"for_each": {"status": "out"}, "filter_is_fixed": False}, "selects by status"),
+        (DAILY, {"for_each": {"status": "out"}, "filter_is_fixed": "no"}, "Pass filter_is_fixed=True"),
+        (DAILY, {"filter_is_fixed": True}, "without for_each="),
+        (NEVER, {}, "would never run.*disable its function"),
+        (NEVER, {"catch_up": False}, "would never run"),
         (DAILY, {"for_each": MEMBER, "partition": "step"}, "Remove partition="),
         (DAILY, {"for_each": MEMBER, "key": "/id", "entity_id": "step"}, "marker in each partition"),
         (DAILY, {"for_each": MEMBER, "max_concurrency": 0}, "from 1 to 16"),
@@ -53,6 +63,8 @@ def test_a_mistake_is_refused_with_its_remedy(schedule, options, remedy):
         ("0 0 * * * *", {}, True),
         ("0 * * * * *", {"catch_up": True}, True),
         ("0 * * * * *", {"due": due}, True),
+        (NEVER, {"due": due}, True),
+        ("0 0 5 29 2 Mon", {}, True),
         ("0 * * * * *", {"catch_up": False}, False),
         (DAILY, {"catch_up": False, "for_each": MEMBER}, True),
         (DAILY, {"catch_up": False, "effects": [Effect(name="charge")]}, True),
@@ -66,9 +78,71 @@ def test_only_a_timer_with_a_record_adds_resume_timers(schedule, options, is_res
     "options",
     [
         {"for_each": {"id": "member", "type": "person"}},
-        {"for_each": {"kind": "member"}, "catch_up": True},
+        {"for_each": {"kind": "member"}, "filter_is_fixed": True},
         {"for_each": {"status": "active"}, "catch_up": False},
     ],
 )
 def test_a_filter_is_accepted_if_it_lasts_or_the_timer_states_its_intent(options):
     assert "tick" in functions(DAILY, **options)
+
+
+@pytest.mark.parametrize(
+    ("fields", "paths"),
+    [
+        (["id"], ()),
+        (["id", "type", "plan.kind"], ("/type/?", "/plan/kind/?")),
+        (["member-kind", "_kind", "a.b.c", "type"], ("/type/?",)),
+    ],
+)
+def test_the_fields_of_a_filter_are_indexed_where_that_is_possible(fields, paths):
+    app = IdempotentApp(database="gym")
+    options = {"for_each": dict.fromkeys(fields, "member"), "filter_is_fixed": True}
+    app.on_timer(DAILY, name="tick", container=app.container("members", partition_key="/memberId"), **options)(tick)
+
+    assert app.declarations.topology.container("members").indexed_paths == paths
+
+
+def test_a_filter_on_a_table_needs_no_index():
+    app = IdempotentApp(database="gym")
+    members = app.table("members", partition_key="/memberId")
+    app.on_timer(DAILY, name="tick", container=members, for_each={"type": "member"})(tick)
+
+    assert "tick" in [function.get_function_name() for function in app.get_functions()]
+
+
+def app_that_lists(app_settings):
+    return IdempotentApp(database="gym", topology=Topology.from_json({"deployment": {"appSettings": app_settings}}))
+
+
+@pytest.mark.parametrize(
+    ("settings", "listed", "problems"),
+    [
+        (FLEX | {"WEBSITE_TIME_ZONE": "America/New_York"}, {}, 1),
+        (FLEX | {"TZ": "Asia/Tokyo"}, {"TZ": {"variable": "TZ"}}, 1),
+        (FLEX | {"TZ": "UTC"}, {}, 0),
+        (FLEX, {}, 0),
+        ({"WEBSITE_SKU": "ElasticPremium", "TZ": "Asia/Tokyo"}, {"TZ": {"variable": "TZ"}}, 0),
+        ({"TZ": "Asia/Tokyo"}, {}, 0),
+        ({}, {"website_time_zone": {"default": "Europe/Berlin"}}, 1),
+        ({}, {"TZ": {"variable": "TZ"}}, 1),
+        ({}, {"TZ": {"default": "UTC"}}, 0),
+        ({"TZ": "Asia/Tokyo"}, {"TZ": {"variable": "TZ", "default": "UTC"}}, 1),
+    ],
+)
+def test_a_time_zone_is_a_problem_only_on_flex_consumption(settings, listed, problems):
+    app = app_that_lists(listed)
+    app.on_timer(DAILY, name="tick", container=app.container("members", partition_key="/memberId"))(tick)
+
+    assert len(setting_problems(app, settings)) == problems
+
+
+def test_a_time_zone_is_no_problem_without_on_timer():
+    assert setting_problems(app_that_lists({"TZ": {"variable": "TZ"}}), FLEX | {"TZ": "Asia/Tokyo"}) == []
+
+
+def test_a_time_zone_on_flex_consumption_does_not_stop_the_app(monkeypatch, caplog):
+    for name, value in (FLEX | {"TZ": "Asia/Tokyo"}).items():
+        monkeypatch.setenv(name, value)
+
+    assert "tick" in functions(DAILY)
+    assert [record.levelname for record in caplog.records if "Remove TZ" in record.message] == ["ERROR"]
