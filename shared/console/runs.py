@@ -8,7 +8,7 @@ from http import HTTPStatus
 from ..operations.audit.trail import Audit
 from ..operations.environment.services import Services
 from ..operations.errors import Gaps, InvalidRequest, Misconfigured, ServiceUnavailable
-from ..operations.risks import Risks
+from ..operations.risks import Risk, Risks
 from ..operations.shown import Shown
 from ..operations.steps import Step
 from .previews import Preview
@@ -49,6 +49,12 @@ class Results:
     """The versions that the preview showed. None during the preview."""
     seen: dict[str, str] = field(default_factory=dict)
     """The versions of the items that the action has read."""
+    foreseen: Sequence[Risk] = ()
+    """The risks of the action, including the accepted ones."""
+    summary: str = ""
+    """Replaces the count of the rows, if a row can stand for several items."""
+    outdated: str = ""
+    """Why the confirmation has changed nothing, and needs a new preview."""
 
 
 @dataclass(frozen=True, slots=True)

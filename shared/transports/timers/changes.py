@@ -1,14 +1,26 @@
 """Lets an operator give up or retry a timer's work. Each function changes the record in memory only."""
 
-from collections.abc import Sequence
+from bisect import bisect_right
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from datetime import UTC, datetime
 
 from .progress import NEEDS_AN_OPERATOR, PROBLEMS, Progress
 from .record import State, Step
+from .timetable import SECOND
 
 _FAR_FUTURE = datetime(9000, 1, 1, tzinfo=UTC)
 """A later time would leave no room to compute the schedule's next one."""
+
+
+@dataclass(frozen=True, slots=True)
+class Behind:
+    """The times that wait behind a partition's unfinished step. The record has no step for them."""
+
+    partition: str
+    first: datetime
+    last: datetime
+    count: int
 
 
 @dataclass(frozen=True, slots=True)
@@ -17,57 +29,110 @@ class Change:
 
     steps: Sequence[Step] = ()
     """The affected steps, as they were before."""
+    behind: Sequence[Behind] = ()
+    """The times that were given up while they waited behind those steps."""
     first: datetime | None = None
     """The first time that was given up before it had begun."""
     released: bool = False
     """Whether `retry` has released a record from another account, or `skip` has dismissed a crash of `due=`."""
     may_repeat: bool = False
     """Whether `retry` has released work that may have been done already."""
+    is_running: bool = False
+    """Whether `skip` has given up a step that is running. That does not stop it."""
 
     def __bool__(self) -> bool:
         return bool(self.steps or self.first or self.released)
 
 
-def skip(progress: Progress, until: datetime, partition: str | None = None) -> Change:
-    """Give up the unfinished times up to `until`, in one partition or in all. A running step is not stopped."""
+def skip(progress: Progress, until: datetime, partition: str | None = None, *, catch_up: bool = True) -> Change:
+    """Give up the unfinished and future times up to `until`, in one partition or in all."""
+    head = progress.record.head
     until = min(until, _FAR_FUTURE).astimezone(UTC)
     steps = [step for step in progress.steps(partition) if step.due <= until]
-    first = _first_not_begun(progress, until, partition)
     crashed_at = progress.crashed_at
-    dismisses = partition is None and crashed_at is not None and crashed_at <= until
+    change = Change(
+        steps,
+        behind=list(times_behind(progress, steps, until, catch_up=catch_up)),
+        first=_first_not_begun(progress, until, partition),
+        released=partition is None and crashed_at is not None and crashed_at <= until,
+        is_running=any(map(progress.is_step_running, steps)),
+    )
+    if not change:
+        return change
+
+    if partition is not None:
+        head.skipped = {**head.skipped, partition: max(until, head.skipped.get(partition, until))}
+    elif head.cursor:
+        head.cursor.skip(until)
+    else:
+        head.crashed_at = None
+        head.lease = head.lease if progress.is_running else None
+
+    _remove(progress, steps, until, catch_up=catch_up)
+    return change
+
+
+def skip_steps(progress: Progress, due: datetime, partition: str | None = None, *, catch_up: bool = True) -> Change:
+    """Give up the unfinished steps of one time, in one partition or in all. Every other time still runs."""
+    steps = [step for step in progress.steps(partition) if step.due == due]
+    change = Change(steps, is_running=any(map(progress.is_step_running, steps)))
 
     cursor = progress.record.head.cursor
-    if cursor and partition is None and (first or steps):
-        cursor.skip(until)
-    elif partition is not None and (first or steps):
-        progress.record.head.skipped = {
-            **progress.skipped,
-            partition: max(until, progress.skipped.get(partition, until)),
-        }
-
-    for step in steps:
-        progress.record.move_on(step, until, progress.now)
-    if dismisses:
-        progress.record.head.crashed_at = None
-        progress.record.head.lease = progress.record.head.lease if progress.is_running else None
-    return Change(steps, first, released=dismisses)
+    if cursor and any(not step.partition for step in steps):
+        cursor.skip(due)  # Without `for_each=`, a repeated firing would run the time again.
+    _remove(progress, steps, due, catch_up=catch_up)
+    return change
 
 
-def retry(progress: Progress, partition: str | None = None) -> Change:
-    """Let the next run try the steps that have a problem. Without a partition, also release a held record."""
-    steps = [step for step in progress.steps(partition) if step.state in PROBLEMS]
-    releases = partition is None and progress.is_held
+def retry(progress: Progress, partition: str | None = None, due: datetime | None = None) -> Change:
+    """Let the next run try the steps that have a problem. If nothing selects some, also release a held record."""
+    record, now = progress.record, progress.now
+    steps = [step for step in progress.steps(partition) if step.state in PROBLEMS and due in (None, step.due)]
+    releases = partition is None and due is None and progress.is_held
 
     for step in steps:
         if step.state in NEEDS_AN_OPERATOR:
-            progress.record.replace(step, step.but(state=State.WAITING, began=progress.now, retry_at=progress.now))
+            record.replace(step, step.but(state=State.WAITING, began=now, retry_at=now))
         else:
-            progress.record.replace(step, step.but(retry_at=progress.now))
+            stored = record.find(step.partition, step.due) or step  # It may be running, and must then stay so.
+            record.replace(stored, stored.but(retry_at=now))
     if releases:
-        progress.record.head.account = None
+        record.head.account = None
 
     may_repeat = releases or any(step.state is State.HELD for step in steps)
     return Change(steps, released=releases, may_repeat=may_repeat)
+
+
+def times_behind(progress: Progress, steps: Sequence[Step], until: datetime, *, catch_up: bool) -> Iterator[Behind]:
+    """Yield the times up to `until` that have begun, and wait for these steps."""
+    cursor = progress.record.head.cursor
+    holding = [step for step in steps if step.holds_up]
+    if cursor is None or not holding:
+        return
+
+    times: list[datetime] = []
+    due = _last_to_pass(progress, min(step.due for step in holding), catch_up=catch_up)
+    while (following := cursor.begun_after(due, "")) and following <= until:
+        times.append(due := following)
+
+    for step in holding:
+        start = bisect_right(times, step.due)
+        end = len(times)
+        if times and not cursor.begun_after(times[-1] - SECOND, step.partition):
+            end -= 1  # The run has not reached this partition yet.
+        if start < end:
+            yield Behind(step.partition, times[start], times[end - 1], end - start)
+
+
+def _remove(progress: Progress, steps: Sequence[Step], until: datetime, *, catch_up: bool) -> None:
+    past = _last_to_pass(progress, until, catch_up=catch_up)
+    for step in steps:
+        progress.record.move_on(step, past, progress.now)
+
+
+def _last_to_pass(progress: Progress, due: datetime, *, catch_up: bool) -> datetime:
+    """Return the time after which a partition continues. Without `catch_up`, only the latest one is left to run."""
+    return due if catch_up or progress.latest is None else max(due, progress.latest - SECOND)
 
 
 def _first_not_begun(progress: Progress, until: datetime, partition: str | None) -> datetime | None:

@@ -2,150 +2,38 @@
 
 import asyncio
 from collections import Counter
-from contextlib import asynccontextmanager
 from contextvars import Context
 from datetime import timedelta
+from functools import partial
+from itertools import count
 
 import pytest
 
-from shared.app import IdempotentApp
 from shared.cli import operating
 from shared.idempotency import (
     CommitConflict,
-    Create,
-    Done,
-    Effect,
-    NotPerformed,
-    Occurrence,
-    Refused,
     TransientFailure,
-    UnitOfWork,
 )
-from shared.operations.audit import originals
 from shared.operations.audit.trail import Audit, find_actions
 from shared.operations.errors import InvalidRequest, ServiceUnavailable
 from shared.operations.risks import Risks
 from shared.operations.stuck_work import effects, timers
+from shared.operations.stuck_work.timer_changes import change
+from shared.operations.stuck_work.timer_plans import Request, TimerChange
 from shared.transports.timers.progress import Progress
-from shared.transports.timers.record import Record
 from tests.support.console import console_for
-from tests.support.terminal import WHY, choices, run, with_reason
+from tests.support.terminal import WHY, choices, run
 
-from ..endings.stage import DAY, HOUR, MINUTE, staged
-from ..endings.triggers import timer_request
+from ..endings.stage import DAY, HOUR, MINUTE
 from ..environment.test_exported_connections import clean_shell, select_azd_environment  # noqa: F401
+from .gym import MEMBERS, opened_gym
 
-MEMBERS = ["ann", "bob", "cy"]
 CONFLICT = CommitConflict("The record has changed.", index=0)
-
-
-class Gym:
-    """A timer that charges each member daily. `faults` says what goes wrong for a member."""
-
-    def __init__(self, members):
-        self.members = members
-        self.faults = {}
-        self.charges = Counter()
-        self.keys = set()
-        self.stage = None
-        self.app = IdempotentApp(database="gym")
-        container = self.app.container("members", partition_key="/member")
-
-        async def look_up(key):
-            return Done(None) if key in self.keys else None
-
-        @self.app.on_timer(
-            "0 0 2 * * *",
-            name="billing",
-            container=container,
-            for_each={"id": "member"},
-            effects=[Effect(name="charge", look_up=look_up)],
-        )
-        async def bill(occurrence: Occurrence, work: UnitOfWork):
-            await self._bill(occurrence, work)
-
-    async def _bill(self, occurrence, work):
-        fault = self.faults.get(occurrence.step)
-
-        async def charge(key):
-            if fault == "declined":
-                raise Refused("The card was declined.")
-            if fault == "bank down":
-                raise NotPerformed("The bank is down.")
-            self.keys.add(key)
-            self.charges[occurrence.step, occurrence.due] += 1
-
-        if fault == "bug":
-            raise KeyError("price")
-        if fault == "refused":
-            raise Refused("The member has no plan.")
-        await work.effect("charge", charge, request={})
-        if fault == "bug after the charge":
-            raise KeyError("address")
-        if fault == "crash":
-            self.stage.worker.is_dead = True
-            await asyncio.Future()
-        work.create({"id": f"invoice-{occurrence.due:%F}"})
-
-    @property
-    def cli(self):
-        return self.stage.hotel.cli
-
-    @property
-    def services(self):
-        return self.stage.hotel.services
-
-    def days_charged(self):
-        assert set(self.charges.values()) <= {1}, "A member was charged twice."
-        return Counter(member for member, _ in self.charges)
-
-    async def pass_time(self, seconds):
-        """Let time pass while the app is stopped."""
-        await self.stage.worker.complete(asyncio.sleep(seconds))
-
-    async def next_day(self):
-        """Let the host fire the timer at its next scheduled time, and return that time."""
-        now = self.stage.clock.now()
-        due = now.replace(hour=2, minute=0, second=0, microsecond=0)
-        due += timedelta(days=due <= now)
-        await self.pass_time((due - now).total_seconds() + 1)
-        await self.stage.invoke("bill", timer_request(due))
-        return due
-
-    async def groups(self):
-        await self.stage.log.export()
-        ran = await self.cli("status", "--json")
-        assert ran.code == bool(ran.json["groups"]), ran
-        return ran.json["groups"]
-
-    async def follow(self, group, action, **placeholders):
-        """Run the group's first suggested command with this action, and let the app act on it."""
-        offered = [choice["arguments"] for choice in choices(group["next_step"])]
-        arguments = next(arguments for arguments in offered if action in arguments[:2])
-        ran = await self.cli(*(placeholders.get(word, word) for word in with_reason(arguments)))
-        assert ran.code == 0, ran
-        await self.stage.wait(0)
-
-    async def move_to_another_account(self):
-        """Do what a restore does to the record."""
-        record = await Record.read(self.services.runtime.stores["members"], "billing")
-        record.head.account = "original.documents.azure.com"
-        await record.save()
 
 
 @pytest.fixture
 def open_gym(azurite, tmp_path):
-    @asynccontextmanager
-    async def opened(members=MEMBERS, **faults):
-        gym = Gym(members)
-        gym.faults = faults
-        async with staged(gym.app, azurite, tmp_path) as gym.stage:
-            for member in members:
-                await gym.services.runtime.stores["members"].commit(member, [Create("member", {})])
-            await gym.stage.wait(0)
-            yield gym
-
-    return opened
+    return partial(opened_gym, azurite, tmp_path)
 
 
 def summary(groups):
@@ -189,15 +77,14 @@ async def test_the_advice_to_retry_finishes_a_step(open_gym, fault, state, cause
         assert await gym.groups() == []
 
 
-async def test_a_declined_charge_is_lifted_and_then_retried(open_gym):
+async def test_a_declined_charge_is_made_again_by_the_advice_to_retry(open_gym):
     async with open_gym(ann="declined", cy="declined") as gym:
         await gym.next_day()
         gym.faults.clear()
 
-        for action in ("lift", "retry"):
-            [group] = await gym.groups()
-            assert (group["reason"], group["count"]) == ("rejected", 2)
-            await gym.follow(group, action)
+        [group] = await gym.groups()
+        assert (group["reason"], group["count"]) == ("rejected", 2)
+        await gym.follow(group, "retry")
 
         assert gym.days_charged() == Counter(MEMBERS)
         assert await gym.groups() == []
@@ -302,7 +189,7 @@ async def test_a_members_future_times_can_be_skipped(open_gym):
 
         assert gym.days_charged() == {"ann": 4, "bob": 2, "cy": 4}
         [action] = await find_actions(gym.services)
-        assert (action.action, action.subject, action.outcome) == ("skip", "billing", "succeeded")
+        assert (action.action, action.times.last, action.outcome) == ("skip", until, "succeeded")
         assert action.parameters == {"until": timers.time_text(until), "partition": "bob"}
 
 
@@ -315,6 +202,9 @@ async def test_invalid_requests_change_nothing(open_gym):
             "skip billing --until 2001-01-01",
             "skip invoicing --until 2100-01-01",
             "retry billing",
+            "skip billing",
+            "skip billing --time 2100-01-01T02:00",
+            "skip billing --time 2100-01-01T02:00 --until 2100-01-01T02:00",
         ):
             assert (await gym.cli("timers", *words.split(), *WHY)).code == 2, words
 
@@ -337,10 +227,10 @@ async def test_a_long_list_says_what_it_leaves_out_and_one_command_covers_it(ope
         [group] = await gym.groups()
         await gym.follow(group, "skip")
         assert await gym.groups() == []
-        [action] = await find_actions(gym.services)
-        original = await originals.load(gym.services, action.originals_key, "billing")
-        assert [step["partition"] for step in original["document"]["steps"]] == members
-        assert (await gym.cli("audit", "show", "billing")).code == 0
+        actions = await find_actions(gym.services)
+        assert sorted(action.partitions for action in actions) == [[member] for member in members]
+        original = (await gym.cli.json("audit", "show", members[-1]))["original"]
+        assert (original["document"]["partition"], original["document"]["state"]) == (members[-1], "rejected")
 
 
 async def test_the_console_retries_one_partition(open_gym):
@@ -390,12 +280,17 @@ async def test_an_old_preview_does_not_skip_other_times_than_it_has_shown(open_g
         assert gym.days_charged() == dict.fromkeys(MEMBERS, 3)
 
 
-async def test_a_late_answer_does_not_retry_a_later_failure(open_gym, tmp_path, monkeypatch):
+@pytest.mark.parametrize(("agrees", "retried"), [(False, 0), (True, 2)])
+async def test_a_late_answer_leads_to_a_new_question(open_gym, tmp_path, monkeypatch, *, agrees, retried):
     async with open_gym(ann="refused") as gym:
         await gym.next_day()
         loop = asyncio.get_running_loop()
 
+        questions = count()
+
         def confirmed(*_):
+            if next(questions):
+                return agrees
             Context().run(asyncio.run_coroutine_threadsafe, gym.next_day(), loop).result()
             return True
 
@@ -404,8 +299,9 @@ async def test_a_late_answer_does_not_retry_a_later_failure(open_gym, tmp_path, 
         monkeypatch.setattr(operating, "confirmed", confirmed)
         ran = await run("--app", "tests.operations.endings.stage:current_app", "timers", "retry", "billing", *WHY)
 
-        assert (ran.code, "has changed since" in ran.err) == (2, True)
-        assert await find_actions(gym.services) == []
+        assert (ran.code, next(questions)) == (0 if agrees else 2, 2)
+        assert "2 unfinished steps" in ran.out
+        assert len(await find_actions(gym.services)) == retried
 
 
 @pytest.mark.parametrize(
@@ -421,7 +317,7 @@ async def test_the_audit_tells_the_truth_about_a_save_that_fails(
     open_gym, monkeypatch, *, failures, is_saved, error, outcome, unfinished
 ):
     async with open_gym(ann="refused") as gym:
-        request = timers.Request("billing", until=await gym.next_day())
+        request = Request("skip", "billing", until=await gym.next_day())
         save, remaining = Progress.save, list(failures)
 
         async def failing_save(progress):
@@ -431,9 +327,18 @@ async def test_the_audit_tells_the_truth_about_a_save_that_fails(
                 raise remaining.pop()
 
         monkeypatch.setattr(Progress, "save", failing_save)
-        changing = timers.change(gym.services, request, await Audit.begin(gym.services, "Why."), Risks())
+        changing = change(gym.services, request, await Audit.begin(gym.services, "Why."), Risks())
         [result] = await asyncio.gather(changing, return_exceptions=True)
 
-        assert isinstance(result, error or timers.TimerChange)
+        assert isinstance(result, error or TimerChange)
         assert [action.outcome.partition(":")[0] for action in await find_actions(gym.services)] == [outcome]
         assert len((await timers.read(gym.services, "billing")).steps()) == unfinished
+
+
+async def test_the_console_finds_a_partition_by_a_part_of_its_name(open_gym):
+    async with open_gym(ann="refused", bob="refused") as gym, console_for(gym.services) as console:
+        await gym.next_day()
+
+        page = await console.get("/timers?partition=bo")
+
+        assert ("/history?id=bob" in page, "/history?id=ann" in page) == (True, False)
