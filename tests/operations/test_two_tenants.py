@@ -197,8 +197,8 @@ ROWS = [
     Row(refused, "POST /outbox/give-up", "1 parked", takes_ids=False),
     Row(given_up, "POST /outbox/send", "1 queued", takes_ids=False),
     Row(given_up, "POST /outbox/discard", "1 discarded", takes_ids=False),
-    Row(rejected_step, "POST /timers/skip", "1 given up", takes_ids=False),
-    Row(rejected_step, "POST /timers/retry", "1 queued to run", takes_ids=False),
+    Row(rejected_step, "POST /timers/skip", "Given up: 1 ", takes_ids=False),
+    Row(rejected_step, "POST /timers/retry", "Queued to run: 1 ", takes_ids=False),
 ]
 SELECT_NO_STORED_ITEM = {
     *("init", "dev", "send", "replay", "topology", "doctor", "completion", "console", "status", "documents put"),

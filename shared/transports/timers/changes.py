@@ -95,7 +95,7 @@ def retry(progress: Progress, partition: str | None = None, due: datetime | None
             record.replace(step, step.but(state=State.WAITING, began=now, retry_at=now))
         else:
             stored = record.find(step.partition, step.due) or step  # It may be running, and must then stay so.
-            record.replace(stored, stored.but(retry_at=now))
+            record.replace(stored, stored.but(retry_at=min(stored.retry_at, now)))
     if releases:
         record.head.account = None
 

@@ -137,8 +137,8 @@ JOB_ROWS = [
     (rejected_step, f"timers skip {TIMER} --until {DUE} --partition {{}} --why Test", "was given up", 1, 0),
     (rejected_step, f"timers retry {TIMER} --why Test", "was queued to run", 1, 0),
     (rejected_step, "GET /timers", "1 rejected", 0, 0),
-    (rejected_step, "POST /timers/skip", "1 given up", 1, 0),
-    (rejected_step, "POST /timers/retry", "1 queued to run", 1, 0),
+    (rejected_step, "POST /timers/skip", "Given up: 1 ", 1, 0),
+    (rejected_step, "POST /timers/retry", "Queued to run: 1 ", 1, 0),
 ]
 WITHOUT_COSMOS = {"init", "dev", "send", "topology", "dead-letters list", "parked list", "completion"}
 DOCUMENT = json.dumps({"id": "price", "room": "1"})
