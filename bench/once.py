@@ -83,7 +83,9 @@ def pairs(container: ContainerProxy, table: TableClient) -> dict[str, Pair]:
             _unchanged, of_body(CosmosPersistenceLayer(container), _message_id), identity=_message_id, container=keys
         ),
         "a message": pair(_unchanged, of_body(TablePersistenceLayer(table), _message_id), identity=_message_id),
-        "a route": pair(_as_request, of_body(TablePersistenceLayer(table), _request_id), identity=_request_id),
+        "a route": pair(
+            _as_request, of_body(TablePersistenceLayer(table), _request_id), identity=_request_id, caller=_user
+        ),
         "a helper with a dict": pair(_parsed, of_value(), identity=_invoice_id),
         "the same with `stop_on_error`": pair(_parsed, of_value(), identity=_invoice_id, in_doubt="stop_on_error"),
     }
@@ -108,6 +110,10 @@ def _message_id(message: ServiceBusMessage) -> object:
 
 def _request_id(request: func.HttpRequest) -> object:
     return request.headers["idempotency-key"]
+
+
+def _user(request: func.HttpRequest) -> str:
+    return str(request.headers["x-ms-client-principal-id"])
 
 
 def _invoice_id(invoice: dict[str, Any]) -> object:

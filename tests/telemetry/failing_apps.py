@@ -168,8 +168,9 @@ def consumer(kind, handler, **options):
 def protected(kind, code=fail, **options):
     def declare(app):
         trigger = TRIGGERS[kind]
+        defaults = {"identity": lambda _: "id", "fingerprint": "content", "caller": None, "in_doubt": "repeat"}
 
-        @app.once("work", **{"identity": lambda _: "id", "fingerprint": "content", "in_doubt": "repeat"} | options)
+        @app.once("work", **defaults | options)
         def work(message):
             code()
 

@@ -8,7 +8,9 @@ from azure.functions.decorators.function_app import Function
 
 SKIPPING = ("eventHubTrigger", "cosmosDBTrigger", "kafkaTrigger")
 """The triggers that move their checkpoint past a batch whose invocation has failed."""
-DROPPING = (*SKIPPING, "sqlTrigger", "timerTrigger")
+STREAMS = (*SKIPPING, "sqlTrigger")
+"""The triggers in which a failed invocation holds up the later items."""
+DROPPING = (*STREAMS, "timerTrigger")
 """The triggers that have no dead-letter queue, so that a message is lost when its retries end."""
 ACKNOWLEDGING = (*DROPPING, "queueTrigger", "serviceBusTrigger", "eventGridTrigger", "blobTrigger")
 """The triggers that take a normal return to mean that the message has been processed."""

@@ -80,7 +80,9 @@ class Scenario:
 
         function = work_async if is_async else work
         if in_doubt:
-            function = app.once("work", identity=self._identity, fingerprint="content", in_doubt=in_doubt)(function)
+            function = app.once("work", identity=self._identity, fingerprint="content", caller=None, in_doubt=in_doubt)(
+                function
+            )
         if self.trigger.is_batch:
             function = looping(function, is_async)
         if "only logged" in fault:

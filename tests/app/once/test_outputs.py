@@ -163,6 +163,7 @@ class Function:
                 identity=lambda message: message.get_json().get("id"),
                 outputs=outputs,
                 fingerprint="content",
+                caller=None,
                 in_doubt="repeat",
             )(work)
 
@@ -268,7 +269,7 @@ async def test_a_route_can_return_a_message_and_set_its_response(outputs, again)
 
     @app.route("work", binding_arg_name="response")
     @app.queue_output("$return", "done", "Storage")
-    @app.once("work", identity=lambda req: req.params.get("id"), outputs=outputs, in_doubt="repeat")
+    @app.once("work", identity=lambda req: req.params.get("id"), outputs=outputs, caller=None, in_doubt="repeat")
     def work(req, response):
         response.set(func.HttpResponse(status_code=202))
         return "sent"

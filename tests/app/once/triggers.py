@@ -63,7 +63,7 @@ def _headers(id):
 
 def starlette_request(headers):
     raw = [(name.lower().encode(), value.encode()) for name, value in headers.items()]
-    return Request({"type": "http", "method": "POST", "path": "/", "headers": raw})
+    return Request({"type": "http", "method": "POST", "path": "/", "query_string": b"", "headers": raw})
 
 
 def _route(app, route="work"):

@@ -52,7 +52,12 @@ class Function:
         in_doubt = "stop_on_error" if self.name.endswith("in_doubt") else "repeat"
 
         @self.app.once(
-            self.name, identity=self.identity, container=self.container, fingerprint="content", in_doubt=in_doubt
+            self.name,
+            identity=self.identity,
+            container=self.container,
+            fingerprint="content",
+            caller=None,
+            in_doubt=in_doubt,
         )
         async def protected(message):
             return await self.work()

@@ -38,13 +38,13 @@ def received(req):
     return req.get_json()["job"]
 
 @app.route("def")
-@app.once("def", identity=received, in_doubt="repeat")
+@app.once("def", identity=received, caller=None, in_doubt="repeat")
 def blocking(req: func.HttpRequest) -> str:
     all_threads.wait()
     return "done"
 
 @app.route("async")
-@app.once("async", identity=received, in_doubt="repeat")
+@app.once("async", identity=received, caller=None, in_doubt="repeat")
 async def awaiting(req: func.HttpRequest) -> str:
     await all_tasks.wait()
     return "done"

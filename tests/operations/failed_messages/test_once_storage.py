@@ -137,7 +137,9 @@ async def test_no_trigger_acknowledges_a_message_that_has_not_been_processed(sto
     async def work_async(message):
         work(message)
 
-    protect = app.once("work", identity=lambda _: id, wait=timedelta(), fingerprint="content", in_doubt="repeat")
+    protect = app.once(
+        "work", identity=lambda _: id, wait=timedelta(), fingerprint="content", caller=None, in_doubt="repeat"
+    )
     function = protect(work_async if is_async else work)
     if trigger == "change feed":  # It receives batches, so `once` must be on a helper.
         function = looping(function, is_async)
