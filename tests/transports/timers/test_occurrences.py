@@ -3,6 +3,7 @@
 import asyncio
 import json
 from collections.abc import AsyncGenerator
+from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 from typing import Any
 from uuid import uuid4
@@ -32,6 +33,7 @@ from shared.idempotency import (
     lift_refusal,
     open_claims,
 )
+from shared.idempotency.storage.serialization import to_json
 from shared.stores.memory import MemoryStore
 from shared.transports.timers.due import CatchUpConsumer, catch_up
 from shared.transports.timers.firing import Firing
@@ -277,3 +279,14 @@ async def test_a_step_that_fails_for_longer_than_holding_allows_is_not_rejected(
     with pytest.raises(TransientFailure, match="price list"):
         await catch_up(billing.host.runtime.consumers["fees"])
     assert billing.host.rejections == []
+
+
+def test_the_zone_changes_only_the_local_time():
+    plain = Occurrence("billing", datetime(2026, 3, 31, 23, tzinfo=UTC), "ann")
+    delivery = plain.delivery(zone="Europe/Athens")
+
+    zoned = Occurrence.of(delivery)
+
+    assert (plain.local.month, zoned.local.month) == (3, 4)
+    assert (zoned, to_json(zoned)) == (plain, to_json(plain))
+    assert replace(delivery, system_properties={}) == plain.delivery()
