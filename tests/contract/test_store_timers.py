@@ -14,6 +14,7 @@ from shared.stores.memory import MemoryStore
 from shared.transports.timers.record import Record, Step
 
 from .documents import create
+from .test_store_fence import store_with_unique_key
 from .test_store_partition_keys import KEYS, store_with
 
 pytestmark = pytest.mark.asyncio(loop_scope="package")
@@ -32,6 +33,15 @@ async def test_partitions_are_listed_by_their_whole_key(database, orders_table, 
     await store.commit(partitions[4], [create(f"{id}-guest", club="other")])
 
     assert await store.partitions({"id": id}) == await store.partitions({"club": id}) == Listing(set(partitions[:4]))
+
+
+@pytest.mark.parametrize(("definition", "fitting", "mistyped"), [("/n", "7", 8), ("/n:number", 7, "8")])
+async def test_documents_whose_partition_key_does_not_fit_are_counted(database, definition, fitting, mistyped):
+    store = await store_with(database, None, definition, "cosmos")
+    for fields in ({"n": fitting}, {"n": mistyped}, {"n": None}, {}):
+        await store.container.create_item({"id": "member", **fields})
+
+    assert await store.partitions({"id": "member"}) == Listing({"7"}, left_out=3)
 
 
 async def test_expired_deleted_and_internal_documents_list_no_partition(subject):
@@ -82,3 +92,15 @@ async def test_a_record_with_many_pages_is_stored_and_emptied(subject):
         record.replace(step, None)
     await record.save()
     assert list((await Record.read(subject.store, subject.partition)).steps()) == steps[:1]
+
+
+@pytest.mark.parametrize("paths", [["/email"], ["/show", "/contact/email"], ["/type"], ["/show"]])
+async def test_a_large_record_fits_beside_a_unique_key(database, paths):
+    store = await store_with_unique_key(database, paths)
+    record = await Record.read(store, "billing")
+    steps = [Step(partition=f"m{number}", due=DUE, began=DUE, retry_at=DUE) for number in range(400)]
+    for step in steps:
+        record.add(step)
+    await record.save()
+
+    assert list((await Record.read(store, "billing")).steps()) == steps

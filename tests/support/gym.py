@@ -23,6 +23,7 @@ from shared.stores.memory import MemoryStore
 from shared.testing.verifier.choices import seeded
 from shared.transports.timers import changes
 from shared.transports.timers.progress import Progress
+from shared.transports.timers.timetable import Timetable
 from tests.support.effect_bench import LoopClock
 
 MONTHLY = "0 0 2 1 * *"
@@ -37,11 +38,11 @@ def at(month, day, hour=0, minute=0, *, year=2026):
 class Gym:
     """The clock starts on 31 January 2026. Each invocation gets a new worker, so only the database keeps state."""
 
-    def __init__(self, schedule=MONTHLY, *, key="/memberId", **options):
+    def __init__(self, schedule=MONTHLY, *, key="/memberId", settings=(), **options):
         self.clock = LoopClock()
         self.store = MemoryStore(key, self.clock)
         self.account = "gym.documents.azure.com"
-        self.settings = {}
+        self.settings = dict(settings)
         self.invocation_limit = None
         self.charges = defaultdict(set)
         """The idempotency keys that the provider has seen, by member and time."""
@@ -56,6 +57,7 @@ class Gym:
         self.deploy(schedule, **options)
 
     def deploy(self, schedule=MONTHLY, **options):
+        self.schedule = schedule
         self.app = IdempotentApp(database="gym")
         members = self.app.container("members", partition_key=self._key)
         charge = Effect(name="charge", keys_honoured_for=timedelta(days=900))
@@ -99,6 +101,21 @@ class Gym:
     async def resume(self, now=None):
         await self.wait_until(now or self.clock.now())
         return await self._invoke(Runtime.resume_timers)
+
+    async def host(self, end):
+        """Fire the timer, and `resume_timers` every five minutes. As in Azure, no function overlaps itself."""
+
+        async def listen(timetable, invoke):
+            due = timetable.after(self.clock.now())
+            while (began := max(due, self.clock.now())) <= end:
+                await invoke(due, began)
+                due = timetable.after(began)
+
+        await asyncio.gather(
+            listen(Timetable(self.schedule), lambda due, now: self.fire(due, past_due=now > due, now=now)),
+            listen(Timetable("15 2/5 * * * *"), lambda _, now: self.resume(now)),
+        )
+        await self.wait_until(end)
 
     async def progress(self):
         return await Progress.read(self._runtime(_Connection(self, has_faults=False)).consumers["billing"].consumer)
@@ -150,6 +167,8 @@ class _Connection:
         self.partition_property = gym.store.partition_property
         self.traits = Traits(gym.account, is_strongly_consistent=True)
         self.death = asyncio.get_running_loop().create_future()
+        self.blocked_until = gym.clock.now()
+        """Until then, the worker's requests are not sent."""
         self._gym = gym
         self._has_faults = has_faults
 
@@ -160,7 +179,7 @@ class _Connection:
 
     def __getattr__(self, method):
         async def request(*arguments, **options):
-            await asyncio.sleep(0)
+            await self._gym.wait_until(self.blocked_until)
             if self.death.done():
                 raise asyncio.CancelledError
 
@@ -190,6 +209,25 @@ def failing(error, *members, times=None):
             raise error("The card has expired.")
 
     return fail
+
+
+def hanging(*members):
+    """Return a `before_charge` or `after_charge` that waits for these members until the library cancels it."""
+    members = set(members)
+
+    async def hang(occurrence):
+        if occurrence.step in members:
+            await asyncio.Event().wait()
+
+    return hang
+
+
+async def opened(*members, **options):
+    """Return a gym whose timer the library has seen on 31 January."""
+    gym = Gym(**options)
+    await gym.join(*members)
+    assert await gym.resume() is None
+    return gym
 
 
 async def _nothing(_occurrence):
