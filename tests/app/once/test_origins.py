@@ -5,11 +5,12 @@ import json
 from contextlib import suppress
 from dataclasses import replace
 from datetime import timedelta
+from typing import Annotated
 
 import azure.functions as func
 import httpx
 import pytest
-from fastapi import FastAPI, HTTPException, Request
+from fastapi import FastAPI, Header, HTTPException, Request
 
 from shared.app import DeclarationError, IdempotentApp
 from shared.idempotency import DeduplicationKey, Done, FingerprintMismatch, Reason, Refused, TransientFailure
@@ -208,6 +209,20 @@ async def test_caller_can_raise_the_exception_of_fastapi():
         raise HTTPException(403)
 
     assert await post_to_fastapi("ann", caller=caller) == [403]
+
+
+async def test_a_fastapi_route_compares_its_first_argument_beside_the_request():
+    app, api = IdempotentApp(), FastAPI()
+
+    @api.post("/orders")
+    @app.once("order", identity=lambda _: "k", fingerprint="content", caller=None, in_doubt="repeat")
+    async def place(currency: Annotated[str, Header()], request: Request) -> str:
+        return "placed"
+
+    async with httpx.AsyncClient(transport=httpx.ASGITransport(api), base_url="http://app.invalid") as client:
+        with Harness(app):
+            responses = [await client.post("/orders", headers={"currency": each}) for each in ("EUR", "EUR", "USD")]
+    assert [response.status_code for response in responses] == [200, 200, 422]
 
 
 def queue(name):
