@@ -13,6 +13,7 @@ class Result:
     state: State | None
     """None if the step has finished, and `WAITING` if it has not started."""
     cause: str = ""
+    place: str = ""
 
 
 class Slots:

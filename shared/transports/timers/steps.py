@@ -1,9 +1,11 @@
 """Passes one step to the timer's consumer, and decides which state its outcome leaves it in."""
 
 from datetime import timedelta
+from traceback import walk_tb
 from typing import Any, cast
 
 from ...idempotency import IdempotentConsumer, Occurrence, Reason, Rejected, TransientFailure
+from ...idempotency.diagnostics.code_locations import innermost_own_line
 from ...idempotency.errors import HandlerTimeout
 from .cursor import Cursor
 from .firing import PATIENCE, OccurrenceRejected, raise_unless_finished
@@ -54,7 +56,7 @@ class StepRunner:
             return await self._consume(step, cast(Cursor, record.head.cursor).zone_of(step.due))
         except Exception as error:  # noqa: BLE001 - a firing raises it once the other steps have run
             self.failure = self.failure or error
-            return Result(step, State.FAILING, _cause_of(error))
+            return _failed(step, error)
 
     async def _consume(self, step: Step, zone: str) -> Result:
         delivery = Occurrence(self._consumer.name, step.due, step.partition).delivery(attempt=step.tries, zone=zone)
@@ -79,7 +81,11 @@ class StepRunner:
         return Result(step, None) if has_committed else Result(step, State.REJECTED, GONE)
 
 
-def _cause_of(error: Exception) -> str:
+def _failed(step: Step, error: Exception) -> Result:
     """The text of an unexpected exception is left out, because it may quote a document."""
     kind = type(error).__name__
-    return f"{kind}: {error}"[:MAX_CAUSE] if isinstance(error, TransientFailure | HandlerTimeout) else kind
+    if isinstance(error, TransientFailure | HandlerTimeout):
+        return Result(step, State.FAILING, f"{kind}: {error}"[:MAX_CAUSE])
+
+    place = innermost_own_line(list(walk_tb(error.__traceback__))) or ""
+    return Result(step, State.FAILING, kind, place[-MAX_CAUSE:])

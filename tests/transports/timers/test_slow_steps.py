@@ -8,7 +8,8 @@ import pytest
 
 from shared.idempotency import Refused
 from shared.transports.timers import batches
-from shared.transports.timers.record import State
+from shared.transports.timers.progress import CRASH
+from shared.transports.timers.record import State, Step
 from tests.support.effect_bench import virtual_time
 from tests.support.gym import LOST_REQUEST, LOST_RESPONSE, at, failing, hanging, opened
 
@@ -28,6 +29,13 @@ async def slow_gym(names, seconds, **options):
     gym.invocation_limit = LIMIT
     gym.before_charge = lambda _: asyncio.sleep(seconds)
     return gym
+
+
+async def add_unfinished(gym, partition, state, cause, retry_at=FEB):
+    progress = await gym.progress()
+    step = Step(partition=partition, due=FEB, state=state, began=FEB, retry_at=retry_at, tries=1, cause=cause)
+    progress.record.add(step)
+    await progress.save()
 
 
 @pytest.mark.parametrize(("count", "within"), [(500, 3 * MINUTE), (5_000, 90 * MINUTE)])
@@ -194,15 +202,57 @@ async def test_a_hanging_step_keeps_no_other_run_from_retrying():
 
 @virtual_time
 async def test_a_step_that_has_timed_out_is_retried_last():
-    gym = await slow_gym(["ann", "bob"], 0, max_concurrency=2)
+    gym = await slow_gym(["ann"], 0)
     gym.before_charge = hanging("ann")
-    gym.after_charge = failing(KeyError, "bob")
     await gym.fire(FEB)
-    gym.runs.clear()
+    await gym.join("bob")
+    await add_unfinished(gym, "bob", State.FAILING, "KeyError", retry_at=FEB + HOUR)
 
     await gym.resume(FEB + HOUR)
 
-    assert gym.runs[0] == ("bob", FEB)
+    assert gym.runs[1:] == [("bob", FEB), ("ann", FEB)]
+
+
+@virtual_time
+async def test_no_retry_starts_beside_that_of_a_crashed_step():
+    gym = await slow_gym([], 100)
+    await gym.fire(FEB)
+    await gym.join("ann", "bob")
+    await add_unfinished(gym, "ann", State.CRASHED, CRASH)
+    await add_unfinished(gym, "bob", State.FAILING, "KeyError", retry_at=FEB + MINUTE)
+
+    resumed = asyncio.create_task(gym.resume(FEB + MINUTE))
+    await gym.wait_until(FEB + MINUTE + 99 * SECOND)
+    assert gym.runs == [("ann", FEB)]
+
+    await resumed
+    assert await gym.billed("bob") == [FEB]
+
+
+@virtual_time
+async def test_a_run_retries_one_step_of_a_partition_at_a_time():
+    gym = await slow_gym(["ann"], 100)
+    gym.before_charge = failing(Refused, "ann")
+    await gym.fire(MAR)
+    await gym.operate("retry")
+
+    gym.before_charge = lambda occurrence: asyncio.sleep(100 if occurrence.due == FEB else 1)
+    await gym.resume()
+
+    assert await gym.billed("ann") == [FEB, MAR]
+
+
+@virtual_time
+async def test_a_run_retries_the_step_of_another_that_has_died_meanwhile(monkeypatch):
+    monkeypatch.setattr(batches, "_BATCH", 1)
+    gym = await slow_gym(["ann", "bob"], 0)
+    gym.before_charge = lambda _: gym.crash()
+    await gym.resume(FEB)
+
+    gym.before_charge = lambda _: asyncio.sleep(200)
+    await gym.fire(FEB, now=FEB + MINUTE)
+
+    assert await gym.billed("ann") == [FEB]
 
 
 @virtual_time
@@ -295,23 +345,22 @@ async def test_a_run_that_cannot_vouch_starts_no_step_that_is_listed_as_crashed(
     assert gym.runs == [("ann", FEB)]
 
 
-@pytest.mark.parametrize("late_error", [KeyError, Refused])
+@pytest.mark.parametrize("state", [State.RUNNING, State.CRASHED])
 @virtual_time
-async def test_a_late_failure_of_a_blocked_worker_does_not_overwrite_a_later_try(late_error):
+async def test_a_late_rejection_from_a_blocked_worker_does_not_overwrite_a_later_try(state):
     gym = await slow_gym(["ann"], 0)
 
-    async def block_and_fail(_occurrence):
+    async def block_and_refuse(_occurrence):
         gym.workers[-1].blocked_until = FEB + 10 * MINUTE
-        gym.before_charge = lambda _: asyncio.sleep(600)
-        raise late_error("No.")
+        gym.before_charge = lambda _: asyncio.sleep(600) if state is State.RUNNING else gym.crash()
+        raise Refused("No.")
 
-    gym.before_charge = block_and_fail
-    firing = asyncio.create_task(gym.fire(FEB))
-    resumed = asyncio.create_task(gym.resume(FEB + 6 * MINUTE))
-    await firing
+    gym.before_charge = block_and_refuse
+    resumed = asyncio.gather(gym.resume(FEB + 6 * MINUTE), gym.resume(FEB + 9.5 * MINUTE))
+    await gym.fire(FEB)
 
     [step] = (await gym.progress()).record.steps()
-    assert (step.state, step.tries) == (State.RUNNING, 2)
+    assert (step.state, step.tries) == (state, 2)
     await resumed
 
 
