@@ -121,7 +121,7 @@ REVENUE = "SELECT VALUE SUM(c.cents) FROM c WHERE c.type = 'sale' AND c.soldAt >
 @app.on_timer("0 0 0 * * *", name="nightly", container=revenue, transient=[AzureError])
 def report_revenue(occurrence: Occurrence, work: SyncUnitOfWork) -> None:
     for days_ago in (2, 1):
-        start = occurrence.due - timedelta(days=days_ago)
+        start = occurrence.local.replace(hour=0) - timedelta(days=days_ago)  # Some zones skip a midnight.
         period = {"@start": sortable(start), "@end": sortable(start + timedelta(days=1))}
 
         sums = query_sales(REVENUE, period, enable_cross_partition_query=True)
