@@ -1,6 +1,7 @@
 """Finds unfinished steps in the timers' records. A step that made no call has left nothing else in the database."""
 
 from collections.abc import Iterator
+from functools import partial
 
 from ...transports.timers.progress import Progress
 from ..audit.times import Times, step_in
@@ -21,15 +22,13 @@ def _events(services: Services, progress: Progress, id: str) -> Iterator[Event]:
     waiting = timers.waiting_behind(services, progress, steps)
 
     for step in steps:
+        # The record has a step's present state, but not the time at which that began.
+        event = partial(Event, progress.now, progress.name, time_known=False, partition=step.partition)
         if id in (step.partition, step.message_id):
-            cause = timers.cause_text(step).rstrip(".")
-            text = f"{cause}; step {step.message_id}" if cause else f"step {step.message_id}"
-            details = step.began, progress.name, step.state.value, text, step.message_id
-            yield Event(*details, failed=bool(cause), partition=step.partition)
+            text = f"{timers.cause_text(step)} The step is {step.message_id}.".lstrip()
+            yield event(step.state.value, text, step.message_id, failed=bool(step.cause))
 
-        behind = waiting.get(step.message_id)
-        if behind and (
-            id == step.partition or Times(progress.name, step.partition, behind.first, behind.last).includes(id)
-        ):
-            text = f"{timers.behind_text(behind)} Step {step.message_id} must finish first."
-            yield Event(max(behind.first, step.began), progress.name, "waiting", text, partition=step.partition)
+        if behind := waiting.get(step.message_id):
+            times = Times(progress.name, step.partition, behind.first, behind.last)
+            if id == step.partition or times.includes(id):
+                yield event("waiting", f"{timers.behind_text(behind)} Step {step.message_id} must finish first.")

@@ -173,7 +173,7 @@ class TimerChange:
             yield Item(Times(self.name, partition, effect.first, request.until), f"Every time that has not run{where}.")
 
     def _detail_of(self, step: Step) -> str:
-        sentences = [f"{step.state.capitalize()}{': ' if step.cause else ''}{cause_text(step).rstrip('.')}."]
+        sentences = [f"{step.state.capitalize()}{f': {cause_text(step)}' if step.cause else '.'}"]
         if self.request.action == "skip":
             if step.message_id in self.calls.made:
                 sentences.append("It has an external call that is done or in doubt.")

@@ -5,6 +5,7 @@ from datetime import UTC, datetime, timedelta
 from functools import partial
 
 import pytest
+from azure.cosmos.partition_key import NonePartitionKeyValue
 
 from shared.idempotency import TransientFailure
 from shared.operations.audit.trail import Audit, Subject, find_actions
@@ -112,6 +113,7 @@ async def test_the_history_finds_a_step_as_it_is_printed_and_a_members_rejected_
 
         assert len(await events(gym, f"{first}/ann", "processed")) == 1
         assert len(await events(gym, f"{first}/cy", "rejected")) == 1
+        assert len(await events(gym, f"billing/{first}/cy", "rejected")) == 1
         assert len(await events(gym, "cy", "rejected")) == 2
         assert await events(gym, "ann", "rejected") == []
 
@@ -208,6 +210,22 @@ async def test_the_advice_to_skip_works_while_a_timer_is_behind(open_gym):
         assert await gym.groups() == []
 
 
+async def test_documents_without_a_partition_key_are_shown_until_they_are_gone(open_gym):
+    async with open_gym(["ann"]) as gym, console_for(gym.services) as console:
+        container = (await gym.services.runtime.stores["members"]._opened()).container
+        await container.create_item({"id": "member"})
+        await gym.next_day()
+
+        [group] = await gym.groups()
+        assert (group["reason"], group["count"]) == ("left out", 1)
+        assert (await gym.cli.json("timers", "list", code=1))["timers"][0]["left_out"] == 1
+        assert "1 document left out" in await console.get("/timers")
+
+        await container.delete_item("member", NonePartitionKeyValue)
+        await gym.stage.wait(65 * MINUTE)
+        assert await gym.groups() == []
+
+
 async def test_a_failure_of_the_record_is_over_once_a_run_has_written_it(open_gym):
     async with open_gym(["ann"]) as gym:
 
@@ -229,4 +247,5 @@ def test_a_cause_that_the_record_has_cut_ends_after_a_whole_word():
     step = Step(partition="ann", due=now, began=now, retry_at=now, cause=("declined " * 30)[:MAX_CAUSE])
 
     assert set(timers.cause_text(step).split()) == {"declined", "…"}
-    assert timers.cause_text(step.but(cause="No plan")) == "No plan"
+    assert timers.cause_text(step.but(cause="No plan")) == "No plan."
+    assert timers.cause_text(step.but(cause=("A card was declined. " * 10)[:MAX_CAUSE])).endswith("declined. …")
