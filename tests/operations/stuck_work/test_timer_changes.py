@@ -55,7 +55,9 @@ async def test_the_times_behind_a_step_are_in_the_list_the_result_the_audit_and_
     async with open_gym(bob="bug") as gym:
         first, second, third, fourth, fifth = await gym.days(5)
         gym.faults.clear()
-        assert f"4 later steps waiting: {second} to {fifth}" in (await gym.cli("timers", "list")).out
+        listed = (await gym.cli("timers", "list")).out
+        assert f"4 later steps waiting: {second} to {fifth}" in listed
+        assert ("Gym._bill, line" in listed, "price" in listed) == (True, False)
         assert len(await events(gym, f"{third}/bob", "waiting")) == 1
 
         ran = await gym.cli("timers", "skip", "billing", "--partition", "bob", "--until", fourth, *WHY)
