@@ -72,6 +72,35 @@ async def test_a_time_that_the_old_schedule_keeps_runs_when_it_is_due():
     assert await invoices(harness, "billing") == ["01-28-02", "02-28-02"]
 
 
+async def test_verify_gives_every_run_its_local_time():
+    months = set()
+
+    async def bill(occurrence: Occurrence, work: UnitOfWork) -> None:
+        months.add(occurrence.local.month)
+
+    await verify(billing(bill), [Tick("billing", at(1, 31, 17))], settings={"TZ": "Asia/Tokyo"})
+
+    assert months == {2}
+
+
+async def test_a_new_zone_does_not_change_an_occurrence_as_a_request():
+    failures = [KeyError("address")]
+
+    async def bill(occurrence: Occurrence, work: UnitOfWork) -> None:
+        await work.effect("charge", lambda _: asyncio.sleep(0), request=occurrence)
+        if failures:
+            raise failures.pop()
+
+    settings = {"TZ": "UTC"}
+    harness = Harness(billing(bill, effects=[Effect(name="charge")]), settings=settings, now=at(2, 1, 1))
+    await harness.run_timers(timedelta(minutes=62))
+
+    settings["TZ"] = "Europe/Berlin"
+    await harness.run_timers(timedelta(hours=1))
+
+    assert (len(harness.calls()), harness.unfinished(), failures) == (1, [], [])
+
+
 async def test_failed_steps_are_listed_and_retried():
     prices = {}
 

@@ -1,5 +1,7 @@
 """Tests the cursor's decisions in the states that a run passes through only briefly."""
 
+from datetime import timedelta
+
 import pytest
 
 from shared.transports.timers.cursor import Cursor
@@ -7,10 +9,13 @@ from shared.transports.timers.timetable import Timetable
 from tests.support.gym import at
 
 DAILY = Timetable("0 0 9 * * *")
+LATE_IN_UTC, EARLY_IN_TOKYO = Timetable("0 0 23 * * *"), Timetable("0 0 1 * * *", "Asia/Tokyo")
+"""A day's time in Tokyo precedes the time of the day before in UTC."""
+SECOND = timedelta(seconds=1)
 
 
-def monthly(day):
-    return Timetable(f"0 0 2 {day} * *")
+def monthly(day, zone=""):
+    return Timetable(f"0 0 2 {day} * *", zone)
 
 
 def after_one_time(timetable, start):
@@ -134,14 +139,15 @@ def test_another_kind_of_schedule_starts_after_the_skipped_times():
     assert cursor.next == at(3, 20, 9)
 
 
-def test_another_kind_of_schedule_drops_the_future_time_that_a_move_has_kept():
-    cursor = after_one_time(monthly(30), at(1, 20))
+@pytest.mark.parametrize("missed", [[], [at(3, 30, 2)]])
+def test_another_kind_of_schedule_drops_the_future_time_that_a_move_has_kept(missed):
+    cursor = after_one_time(monthly(30), at(1, 20) if missed else at(3, 20))
     cursor.reschedule(monthly(31), at(4, 2))
 
     cursor.reschedule(DAILY, at(4, 3))
 
-    assert begin_times(cursor, 29)[:2] == [at(3, 30, 2), at(4, 3, 9)]
-    assert cursor.next == at(5, 1, 9)
+    expected = [*missed, *(at(4, day, 9) for day in range(3, 31))]
+    assert begin_times(cursor, len(expected)) == expected
 
 
 def test_a_move_after_a_change_of_kind_keeps_the_times_of_all_three_schedules():
@@ -177,3 +183,48 @@ def test_a_new_timer_whose_first_time_is_missed_keeps_that_period():
     cursor.reschedule(monthly(5), at(2, 20))
 
     assert begin_times(cursor, 2) == [at(2, 5, 2), at(3, 5, 2)]
+
+
+def test_a_time_that_would_precede_the_latest_follows_it_although_the_host_names_it():
+    cursor = after_one_time(LATE_IN_UTC, at(2, 3))
+    cursor.reschedule(EARLY_IN_TOKYO, at(2, 3, 23, 30))
+
+    cursor.start_at(at(2, 3, 16))
+
+    assert begin_times(cursor, 2) == [at(2, 3, 23) + SECOND, at(2, 4, 16)]
+
+
+@pytest.mark.parametrize(
+    ("now", "zone", "expected"),
+    [(at(3, 1, 2), "America/Los_Angeles", at(2, 28, 10)), (at(2, 28, 20), "Asia/Tokyo", at(2, 27, 17))],
+)
+def test_a_short_month_runs_if_it_is_the_present_one_in_either_zone(now, zone, expected):
+    cursor = after_one_time(monthly(31), at(1, 20))
+
+    cursor.reschedule(monthly(28, zone), now)
+
+    assert cursor.next == expected
+
+
+def test_a_month_that_was_not_skipped_keeps_its_time_if_the_new_one_is_among_the_skipped():
+    cursor = after_one_time(monthly(15), at(1, 20))
+    cursor.skip(at(3, 10))
+
+    cursor.reschedule(monthly(5), at(3, 2))
+
+    assert begin_times(cursor, 2) == [at(3, 15, 2), at(4, 5, 2)]
+
+
+def test_a_partitions_skip_does_not_take_a_month_whose_time_moves_into_it():
+    cursor = after_one_time(monthly(15), at(1, 20))
+    cursor.reschedule(monthly(5), at(2, 20))
+
+    assert at(3, 5, 2) <= cursor.moved_skip(at(4, 10), monthly(15)) < at(4, 5, 2)
+
+
+def test_a_partitions_skip_of_the_latest_time_takes_no_later_one_in_two_moves():
+    cursor = after_one_time(LATE_IN_UTC, at(2, 3))
+    cursor.reschedule(EARLY_IN_TOKYO, at(2, 3, 22))
+    cursor.reschedule(LATE_IN_UTC, at(2, 3, 22))
+
+    assert cursor.moved_skip(at(2, 3, 23), EARLY_IN_TOKYO) < cursor.next

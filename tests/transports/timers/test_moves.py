@@ -1,7 +1,7 @@
 """Moves a timer's schedule and zone at random, and compares the committed periods with those of a plain calendar."""
 
 from dataclasses import dataclass
-from datetime import UTC, date, datetime, time, timedelta
+from datetime import UTC, datetime, time, timedelta
 from typing import NamedTuple
 from zoneinfo import ZoneInfo
 
