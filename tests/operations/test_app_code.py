@@ -23,7 +23,7 @@ from tests.operations.registry_app import DOWN, FAST, SLOW, crashed_key, registr
 from tests.support.console import console_for
 from tests.support.hotel import booking
 from tests.support.hotel_failures import leases_ended  # noqa: F401
-from tests.support.hotel_jobs import ANY_TIME, DUE, TIMER, rejected_step
+from tests.support.hotel_jobs import ALL_WASHING, DUE, TIMER, rejected_step
 from tests.support.hotel_states import (
     blocked,
     dead_letter,
@@ -110,7 +110,7 @@ ROWS = [
     reading(in_doubt, "effects resolve {} charge --not-done --why Test"),
     reading(unaccounted, "effects lift {} --why Test"),
     reading(unaccounted, "effects close {} --why Test"),
-    reading(crashed_key, f"effects release {ANY_TIME} --accept-risk repeated-call --why Test", lists_partitions=False),
+    reading(crashed_key, f"effects release {ALL_WASHING} --why Test", lists_partitions=False),
     Row(processed, "effects relist --why Test"),
     Row(rejected_step, "timers list"),
     Row(rejected_step, f"timers skip {TIMER} --until {DUE} --why Test"),

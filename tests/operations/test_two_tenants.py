@@ -206,7 +206,7 @@ SELECT_NO_STORED_ITEM = {
     *("GET /", "GET /queued", "GET /effects", "GET /sessions", "GET /outbox", "GET /style.css", "POST /documents"),
 }
 SELECT_BY_TIME = {"effects release"}
-"""This takes only a period, and frees keys of `once` functions, which belong to no tenant's partition."""
+"""This takes only a `once` function and a time, and frees keys, which belong to no tenant's partition."""
 CONTINUE_ANOTHER_PAGE = {"GET /do", "POST /do", "POST /dead-letters/one", "POST /parked/one", "GET /audit/original"}
 
 

@@ -34,7 +34,7 @@ from tests.operations.stuck_work.test_relist import CLAIMS
 from tests.support.clock import ManualClock
 from tests.support.console import console_for
 from tests.support.cosmos_proxy import cosmos_proxy
-from tests.support.hotel_jobs import ANY_TIME, DUE, TIMER, rejected_step
+from tests.support.hotel_jobs import ALL_WASHING, DUE, TIMER, rejected_step
 from tests.support.hotel_states import (
     SESSION,
     blocked,
@@ -132,7 +132,7 @@ CONSOLE_ROWS = [
 ROWS = COMMAND_ROWS + CONSOLE_ROWS
 # These rows use `JOBS_APP`, which has a `once` function and a timer with `for_each=`.
 JOB_ROWS = [
-    (crashed_key, f"effects release {ANY_TIME} --accept-risk repeated-call --why Test", "resolved as not done", 1, 0),
+    (crashed_key, f"effects release {ALL_WASHING} --why Test", "resolved as not done", 1, 0),
     (rejected_step, "timers list", "1 rejected", 0, 0),
     (rejected_step, f"timers skip {TIMER} --until {DUE} --partition {{}} --why Test", "was given up", 1, 0),
     (rejected_step, f"timers retry {TIMER} --why Test", "was queued to run", 1, 0),
