@@ -107,7 +107,7 @@ def or_accepting(step: Step, risks: Sequence[Risk]) -> Step:
         return step
     advice = f"That command skips what has this risk: {described(risks)} Accept it only if it does no harm here."
     arguments = (*step.arguments[: -len(WHY)], *accepting(kinds_of(risks)), *WHY)
-    anyway = Step(advice, arguments, step.otherwise, takes_many=step.takes_many, accepts=risks)
+    anyway = type(step)(advice, arguments, step.otherwise, takes_many=step.takes_many, accepts=risks)
     return replace(step, otherwise=anyway)
 
 

@@ -3,7 +3,7 @@
 A command covers a poison queue only if it names that queue.
 """
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 
@@ -15,12 +15,14 @@ from ...host_rules.app_settings import connection_name, connection_settings
 from ..environment.services import Services
 from ..environment.sources import Kind, Source, once_sources
 from ..errors import InvalidRequest
-from ..steps import WHY, Step
+from ..risks import Risk
+from ..steps import WHY, Step, or_accepting
 from . import once_queues
 from .model import Selection
 from .once_outputs import finding_keys, repeats_outputs
 
 _SUFFIX = "-poison"
+_ONE_BY_ONE = "If a message fails again, or is no longer needed, `show` says how to correct or discard it."
 
 
 class TerminalStep(Step):
@@ -46,14 +48,18 @@ class PoisonQueue:
     def read_by_app(self) -> str:
         return f"The function {self.reader} reads {self.entity}, so the commands do not change that queue."
 
-    def next_step(self, preparation: tuple[str, ...] = ()) -> Step:
-        """Advise on all of its messages. `preparation` is a command that shows why they failed."""
+    def next_step(self, preparation: tuple[str, ...] = (), risks: Sequence[Risk] = ()) -> Step:
+        """Advise on all of its messages.
+
+        `preparation` is a command that shows why they failed, and `risks` are those of resubmitting them.
+        """
         if self.reader:
             return Step(f"{self.read_by_app} Check that this function is running.", ("doctor",))
         advice = f"Fix the cause, which is in the app's log. Then send the messages back to {self.source.entity}."
         arguments = ("dead-letters", "resubmit", "--consumer", self.name, *WHY)
-        otherwise = finding_keys(self.listing) if self.repeats_outputs else None
-        return TerminalStep(advice, arguments, otherwise, preparation=preparation or self.listing, takes_many=True)
+        otherwise = finding_keys(self.listing) if self.repeats_outputs else TerminalStep(_ONE_BY_ONE, self.listing)
+        step = TerminalStep(advice, arguments, otherwise, preparation=preparation or self.listing, takes_many=True)
+        return or_accepting(step, risks)
 
 
 def by_name(services: Services) -> dict[str, PoisonQueue]:

@@ -144,7 +144,8 @@ class PoisonRepair:
             return Result(message.name, Disposition.DISCARDED, "The audit trail keeps a copy.")
         prediction = await self.source.predict(message.opened, self.edit.body, beyond_retention=self.beyond_retention)
         if may_have_been_sent and message.opened.key is None:
-            prediction = prediction.with_risk(RiskKind.DUPLICATE, _RUNS_TWICE).unless_refused(self.risks)
+            prediction = prediction.with_risk(RiskKind.REPEATED_CALL, _RUNS_TWICE)
+        prediction = prediction.unless_refused(self.risks)
 
         original = message.opened.delivery
         changes = diff(original, self.edit.apply_content(original)) if self.edit else ()

@@ -184,16 +184,18 @@ async def test_a_copy_that_duplicate_detection_would_drop_gets_a_uuid_that_names
     assert original_id(copy.message_id, copy.application_properties) == "m"
 
 
-async def test_a_helpers_copy_that_could_be_dropped_is_sent_only_with_a_chosen_id_and_an_accepted_risk(clinic):
+async def test_a_helpers_copy_that_could_be_dropped_names_its_original_and_needs_an_accepted_risk(clinic):
     await clinic.fail("c")
     resubmit = ("dead-letters", "resubmit", "c:1", *WHY)
-    assert "`--new-id ID`" in (await clinic.cli.json(*resubmit, code=1))["results"][0]["detail"]
+    for options in ((), ("--new-id", "m")):
+        [skipped] = (await clinic.cli.json(*resubmit, *options, code=1))["results"]
+        assert skipped["risks"] == ["duplicate"]
     assert await clinic.listed() == ["c:1"]
 
-    [skipped] = (await clinic.cli.json(*resubmit, "--new-id", "m", code=1))["results"]
-    assert skipped["risks"] == ["duplicate"]
-    await clinic.cli.json(*resubmit, "--new-id", "m", "--accept-risk", "duplicate")
-    assert len(await clinic.queued("c")) == 1
+    await clinic.cli.json(*resubmit, "--accept-risk", "duplicate")
+    [copy] = await clinic.queued("c")
+    assert copy.message_id != "m"
+    assert original_id(copy.message_id, copy.application_properties) == "m"
 
 
 async def test_finished_work_is_not_sent_under_another_key(clinic):

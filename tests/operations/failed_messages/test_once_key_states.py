@@ -6,14 +6,16 @@ from contextlib import suppress
 from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 from types import SimpleNamespace
-from unittest.mock import patch
+from unittest.mock import AsyncMock, patch
 
 import pytest
+from azure.functions.servicebus import ServiceBusMessage as TriggerMessage
 from azure.servicebus import ServiceBusMessage
 
 from shared.app import IdempotentApp, Runtime, Topology
 from shared.operations.environment.services import Services
 from shared.operations.errors import ServiceUnavailable
+from tests.operations.endings.stage import MINUTE, Clock
 from tests.support import routes
 from tests.support.console import console_for
 from tests.support.terminal import WHY, with_reason
@@ -193,45 +195,69 @@ async def test_a_refused_output_is_replaced_after_the_code_has_been_corrected(ho
     assert await sales.is_healthy()
 
 
-async def test_one_command_frees_the_keys_of_one_crash_and_no_others(hotel):
-    stopping, paying = Sales(hotel, "stop"), Sales(hotel, "stop_on_error")
-    failures = [
-        (stopping, "crash", 90),
-        (stopping, "crash", 10),
-        (paying, "crash", 10),
-        (paying, "timeout", 10),
-        (stopping, "crash", 9),
-    ]
-    for cents, (sales, fault, minutes_ago) in enumerate(failures):
-        world.fault = fault
-        with shifted_by(timedelta(minutes=-minutes_ago)):
-            await sales.send({"cents": cents}, f"m-{cents}")
+async def stop_by_crash(sales, cents, *, minute):
+    """Let a call crash, and then let a copy stop its key. The instance's clock shows that many minutes from now."""
+    world.fault = "crash"
+    with shifted_by(timedelta(minutes=-30)):
+        await sales.send({"cents": cents}, f"m-{cents}")
+
     world.fault = ""
-    for sales in (stopping, paying):  # The copies find the crashed calls' claims.
-        await sales.take({"arguments": ("dead-letters", "resubmit", "--consumer", sales.name, "--why", "REASON")})
+    await sales.hotel.cli.json("dead-letters", "resubmit", "--consumer", sales.name, *WHY)
+    with shifted_by(timedelta(minutes=minute)):
+        await sales.drain()
 
-    async def stopped():
-        return {item["message_id"]: item for item in (await hotel.cli.json("effects", "list", code=1))["items"]}
 
-    release = (await stopped())["m-2"]["next_step"]["otherwise"]["otherwise"]
+@pytest.fixture
+def _listing_at_minute_20(monkeypatch):
+    clock = Clock()
+    clock.skipped = 20 * MINUTE
+    clock.install(monkeypatch)
+
+
+async def stopped_keys(hotel):
+    return {item["message_id"]: item for item in (await hotel.cli.json("effects", "list", code=1))["items"]}
+
+
+@pytest.mark.usefixtures("_listing_at_minute_20")
+async def test_release_frees_the_crashed_keys_that_were_listed_with_it_and_no_others(hotel):
+    paying, other = Sales(hotel, "stop_on_error"), Sales(hotel, "stop")
+    world.fault = "timeout"
+    with shifted_by(timedelta(minutes=-20)):
+        await paying.send({"cents": 0}, "m-0")
+    await hotel.cli.json("dead-letters", "discard", "stop_on_error:1", *WHY)
+    await stop_by_crash(other, 1, minute=10)
+    for cents in (2, 3, 4):
+        await stop_by_crash(paying, cents, minute=10)
+    await stop_by_crash(paying, 5, minute=20)
+
+    listed = await stopped_keys(hotel)
+    release = listed["m-2"]["next_step"]["otherwise"]["otherwise"]
     assert release["command"] in (await hotel.cli("status")).out
-    assert (await hotel.cli.json(*with_reason(release["arguments"]), "--dry-run"))["count"] == 3
-    skipped = (await hotel.cli.json(*release["arguments"][:4], *WHY, code=1))["skipped"]
-    assert [item["risks"] for item in skipped] == [["repeated-call"]] * 3
-    assert len(await stopped()) == 5
 
-    await stopping.take(release)
-    assert set(await stopped()) == {"m-0", "m-3"}
-    for item in skipped:
-        latest, *_ = (await hotel.cli.json("audit", "list", item["message_id"]))["actions"]
-        assert (latest["subject"], latest["outcome"]) == (item["name"], "succeeded")
-        assert latest["parameters"]["accepted_risks"] == ["repeated-call"]
+    await hotel.cli.json("effects", "resolve", listed["m-4"]["name"], paying.name, "--done", "null", *WHY)
+    await stop_by_crash(paying, 6, minute=19.5)  # This instance's clock is behind.
+    assert (await paying.take(release))["count"] == 2
+    assert set(await stopped_keys(hotel)) == {"m-0", "m-1", "m-5", "m-6"}
     assert (await hotel.cli(*with_reason(release["arguments"]))).code == 2
 
-    for sales in (stopping, paying):
-        await hotel.cli("parked", "resubmit", "--consumer", sales.name, *WHY)
-        await sales.drain()
-    assert sorted(world.charges) == [1, 2, 4]
+    await hotel.cli("parked", "resubmit", "--consumer", paying.name, *WHY)
+    await paying.drain()
+    assert sorted(world.charges) == [2, 3]
+
+
+@pytest.mark.usefixtures("_listing_at_minute_20")
+async def test_release_leaves_a_key_that_had_stopped_but_was_not_parked_and_so_not_listed(hotel):
+    paying = Sales(hotel, "stop_on_error")
+    with patch.object(Runtime, "park", AsyncMock()):
+        await stop_by_crash(paying, 1, minute=-15)
+    for cents in (2, 3):
+        await stop_by_crash(paying, cents, minute=-10)
+    release = (await stopped_keys(hotel))["m-2"]["next_step"]["otherwise"]["otherwise"]
+
+    copy = TriggerMessage(body=b'{"cents": 1}', message_id="m-1", application_properties={}, user_properties={})
+    await paying.process(copy)
+    await paying.take(release)
+    assert set(await stopped_keys(hotel)) == {"m-1"}
 
 
 async def test_the_copy_of_a_stopped_key_waits_for_the_operator_and_then_runs_once(hotel):
@@ -260,7 +286,7 @@ async def test_the_console_names_the_state_and_sends_the_copy(hotel, fault, stat
     async with console_for(services) as console:
         preview = await console.post("/dead-letters/resubmit", name="stop_on_error:1")
         assert state in preview
-        assert ("by hand" in preview) == (fault == "crash")
+        assert ("discard it instead" in preview) == (fault == "crash")
         await console.confirm(preview)
     await services.close()
 
@@ -307,7 +333,7 @@ async def test_copies_that_keep_their_keys_are_sent_while_the_keys_cannot_be_rea
 
 
 @pytest.mark.parametrize(("fault", "state"), [("output", "key is finished"), ("crash", "may have run"), ("", "")])
-async def test_a_subscriptions_work_is_advised_by_hand_only_if_its_key_is_free(hotel, fault, state):
+async def test_a_subscriptions_dead_letter_is_to_be_sent_again_unless_its_key_is_finished(hotel, fault, state):
     bus = hotel.services.service_bus()
     async with bus.get_topic_sender("sales") as sender, bus.get_subscription_receiver("sales", "billing") as receiver:
         await sender.send_messages(ServiceBusMessage('{"cents": 500}', message_id="m-1"))
@@ -322,7 +348,8 @@ async def test_a_subscriptions_work_is_advised_by_hand_only_if_its_key_is_free(h
     [result] = (await hotel.cli.json("dead-letters", "resubmit", "--all", *WHY, code=1))["results"]
     for advice in (result["detail"], (await sales.advised("dead-letters"))["advice"]):
         assert state in advice
-        assert ("do its work by hand" in advice) == (not fault)
+        assert ("have it sent again" in advice) == (fault != "output")
+        assert "by hand" not in advice
 
 
 @pytest.mark.parametrize("fault", ["", "timeout"], ids=["finished", "stopped"])

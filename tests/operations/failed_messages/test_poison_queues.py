@@ -34,6 +34,7 @@ from shared.parking.storage_account import API_VERSION
 from tests.console.test_console import Operator
 from tests.support.terminal import WHY, Terminal, with_reason
 
+ACCEPT_DUPLICATE = ("--accept-risk", "duplicate")
 APP = """
 from datetime import timedelta
 
@@ -348,7 +349,7 @@ async def test_a_body_that_the_function_cannot_read_is_blamed_and_never_sent(sho
 async def test_a_body_that_is_binary_or_cannot_be_checked_here_can_be_sent(shop, tmp_path, queue, content):
     [name] = shop.poison(1, queue=f"{queue}-poison")
     (body := tmp_path / "body").write_bytes(content)
-    await shop.cli.json("dead-letters", "resubmit", name, "--body", body, "--beyond-retention", *WHY)
+    await shop.cli.json("dead-letters", "resubmit", name, "--body", body, *ACCEPT_DUPLICATE, *WHY)
     assert shop.texts(queue) == [shop.text(content)]
 
 
@@ -361,14 +362,30 @@ async def test_an_edit_cannot_give_finished_work_another_key(shop, tmp_path):
     assert ("Its key is finished" in result["detail"], shop.length("labels")) == (True, 0)
 
 
-@pytest.mark.parametrize(
-    ("queue", "why"), [("ids", "depends on its id"), ("helped", "cannot be computed"), ("old", "Older than")]
-)
-async def test_a_message_that_could_run_twice_needs_beyond_retention(shop, queue, why):
+@pytest.mark.parametrize("command", ["status", "show"])
+@pytest.mark.parametrize(("queue", "why"), [("ids", "depends on its id"), ("helped", "cannot be computed")])
+async def test_a_copy_that_may_get_another_key_is_a_risk_whose_option_is_printed(shop, queue, why, command):
+    [name] = shop.poison(1, queue=f"{queue}-poison")
+    if command == "show":
+        step = (await shop.cli.json("dead-letters", "show", name))["next_step"]
+    else:
+        [group] = (await shop.cli.json("status", code=1))["groups"]
+        step = group["next_step"]
+
+    for options in ((), ("--beyond-retention",)):
+        [result] = (await shop.cli.json(*with_reason(step["arguments"]), *options, code=1))["results"]
+        assert (why in result["detail"], result["risks"], shop.length(queue)) == (True, ["duplicate"], 0)
+
+    await shop.cli.json(*with_reason(step["otherwise"]["arguments"]))
+    assert (shop.length(queue), shop.length(f"{queue}-poison")) == (1, 0)
+
+
+async def test_an_old_message_needs_beyond_retention(shop):
+    queue = "old"
     [name] = shop.poison(1, queue=f"{queue}-poison")
     await asyncio.sleep(1)  # A retention is rounded up to whole seconds.
-    [result] = (await shop.cli.json("dead-letters", "resubmit", name, *WHY, code=1))["results"]
-    assert (why in result["detail"], shop.length(queue)) == (True, 0)
+    [result] = (await shop.cli.json("dead-letters", "resubmit", name, *ACCEPT_DUPLICATE, *WHY, code=1))["results"]
+    assert ("Older than" in result["detail"], shop.length(queue)) == (True, 0)
     step = (await shop.cli.json("dead-letters", "show", name))["next_step"]
     assert step["arguments"][1] == "show"
     await shop.cli.json(*with_reason(step["otherwise"]["arguments"]))
@@ -532,7 +549,7 @@ async def test_after_a_lost_connection_each_outcome_is_true_or_unknown(shop, mon
 
 async def test_a_message_whose_key_is_its_id_is_not_sent_again_after_an_interruption(shop):
     shop.poison(1, queue="ids-poison")
-    command = "dead-letters", "resubmit", "--consumer", "ids-poison", "--beyond-retention", *WHY
+    command = "dead-letters", "resubmit", "--consumer", "ids-poison", *ACCEPT_DUPLICATE, *WHY
 
     async def lose_removal(request, forward):
         if request.method == "DELETE":
@@ -544,9 +561,9 @@ async def test_a_message_whose_key_is_its_id_is_not_sent_again_after_an_interrup
     shop.intercept = None
 
     [result] = (await shop.cli.json(*command, code=1))["results"]
-    assert (result["risks"], shop.length("ids")) == (["duplicate"], 1)
+    assert (result["risks"], shop.length("ids")) == (["repeated-call"], 1)
 
-    await shop.cli.json(*command, "--accept-risk", "duplicate")
+    await shop.cli.json(*command, "--accept-risk", "repeated-call")
     assert (shop.length("ids"), shop.length("ids-poison")) == (2, 0)
 
 
