@@ -69,7 +69,7 @@ class Plan:
 class Deployment(NamedTuple):
     plan: Plan
     at: datetime
-    skipped_until: datetime
+    skipped_until: dict[str, datetime]
 
 
 class Story:
@@ -83,7 +83,7 @@ class Story:
         self.first_period = None
         self.passed = set()
         """The times that have run or were skipped."""
-        self.skipped_until = at(1, 1)
+        self.skipped_until = dict.fromkeys(MEMBERS, at(1, 1))
         self.skipped = {member: set() for member in MEMBERS}
         self.local_times = {}
         self.early = []
@@ -111,7 +111,7 @@ class Story:
             await event()
 
         self.failing = self.crashing = None
-        await self.gym.wait_until(max(self.now, self.skipped_until) + 3 * LENGTHS[self.unit])
+        await self.gym.wait_until(max(self.now, *self.skipped_until.values()) + 3 * LENGTHS[self.unit])
         for _ in MEMBERS:
             await self.gym.fire(now=self.now + timedelta(hours=1))
 
@@ -152,14 +152,17 @@ class Story:
         for member in members:
             self.skipped[member].add(period)
 
+        until = due if members else due - SECOND
+        for member in members or MEMBERS:
+            self.skipped_until[member] = max(until, self.skipped_until[member])
+
         if members == ["bob"]:
-            head.skipped = {"bob": due}
+            head.skipped = {"bob": max(until, head.skipped.get("bob", until))}
         else:
-            self.skipped_until = due if members else due - SECOND
-            head.cursor.skip(self.skipped_until)
+            head.cursor.skip(until)
         await progress.save()
 
-    def owed(self):
+    def owed(self, member):
         """A period is owed if it has a time under some plan that applied during it, from the timer's first time on."""
         owed = set()
         ends = [*(deployment.at for deployment in self.deployments[1:]), self.now]
@@ -167,8 +170,8 @@ class Story:
         for (plan, deployed, skipped_until), end in zip(self.deployments, ends, strict=True):
             for period in periods(self.unit, plan.date_at(deployed), plan.date_at(end)):
                 due = plan.time_in(period)
-                # A month that had no time when the operator skipped past its new one was never shown as skipped.
-                if due and due < self.now and not (self.unit == "month" and due <= skipped_until):
+                # A skip is a range, so it also covers a short month that gets a time in a later move.
+                if due and due < self.now and not (self.unit == "month" and due <= skipped_until[member]):
                     owed.add(period)
         return {period for period in owed if period >= self.first_period}
 
@@ -185,7 +188,7 @@ class Story:
         zone = self.plan.zone if keeps_zone else self.random.choice(ZONES)
         plan = Plan(self.unit, self.random.choice(days), self.random.choice([0, 1, 2, 12, 23]), zone)
 
-        self.deployments.append(Deployment(plan, self.now, self.skipped_until))
+        self.deployments.append(Deployment(plan, self.now, dict(self.skipped_until)))
         self.gym.settings["TZ"] = zone
         self.gym.deploy(plan.schedule, effects=[], max_concurrency=1, retention=timedelta(days=3_000))
 
@@ -217,6 +220,6 @@ async def test_no_move_loses_or_doubles_a_period(unit, seed, monkeypatch):
         billed = [period_of(unit, local.date()) for local in times]
 
         assert billed == sorted(set(billed))
-        assert story.owed() - story.skipped[member] - set(billed) == set()
+        assert story.owed(member) - story.skipped[member] - set(billed) == set()
         assert story.skipped[member] & set(billed) == set()
         assert [local for local in times if not story.is_scheduled(local)] == []

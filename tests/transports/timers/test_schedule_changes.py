@@ -105,9 +105,10 @@ async def test_a_move_during_an_outage_without_catch_up_runs_only_the_latest_per
     assert await gym.billed("ann") == [at(2, 15, 2), at(4, 15, 2), at(5, 25, 2)]
 
 
+@pytest.mark.parametrize("changed_at", [at(3, 20), at(4, 5)])
 @pytest.mark.parametrize("partition", [None, "ann"])
 @virtual_time
-async def test_a_skipped_month_stays_skipped_through_two_moves(partition):
+async def test_a_skipped_month_stays_skipped_through_two_moves(partition, changed_at):
     gym = Gym("0 0 2 15 * *")
     await gym.join("ann")
     await gym.fire(at(3, 15, 2))
@@ -115,7 +116,7 @@ async def test_a_skipped_month_stays_skipped_through_two_moves(partition):
 
     for schedule in ("0 0 2 31 * *", "0 0 2 25 * *"):
         gym.deploy(schedule)
-        await gym.resume(at(4, 5))
+        await gym.resume(changed_at)
     await gym.resume(at(5, 26))
 
     assert await gym.billed("ann") == [at(3, 15, 2), at(5, 25, 2)]
