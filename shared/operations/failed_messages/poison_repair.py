@@ -214,7 +214,7 @@ class PoisonRepair:
     def _subject(self, message: Poisoned, result: Result) -> Subject:
         failed = message.opened.failed
         original: dict[str, Any] | None = None
-        if self.discards or self.edit:
+        if self.discards or self.edit or result.risks:
             original = snapshot(message.opened) | {"encoded_text": message.text}
             if self.edit:
                 original["diff"] = result.diff

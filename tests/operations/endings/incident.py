@@ -52,7 +52,6 @@ class Promise(Enum):
     LISTED = "`status` lists the incident"
     CAUSE_LISTED = "`status` names the cause"
     CAUSE_EXPLAINED = "`explain` shows the cause"
-    NO_RESEND_ADVISED = "no text asks for a resend that cannot happen"
     SAME_RESPONSE = "a new worker responds as a long-lived one does"
 
 
@@ -292,8 +291,7 @@ class Incident:
         unparked = [text for text in texts if not (isinstance(trigger, Once) and "parked" in text.lower())]
         assert self._impossible("resubmit", unparked) == []
         assert self._impossible("retry", texts) == []
-        resends = self._impossible("resend", texts)
-        self._expect(Promise.NO_RESEND_ADVISED, not resends, resends)
+        assert self._impossible("resend", texts) == []
 
     def _impossible(self, ability, texts):
         """Return the passages that presume an ability which the trigger lacks."""

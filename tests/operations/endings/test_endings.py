@@ -39,8 +39,6 @@ LIMITS = {
     # A resource's claim is listed without its failure. A batch's handlers run in other tasks, so no line is named.
     Promise.CAUSE_LISTED: ["resource/not-performed", "batch/hang"],
     Promise.CAUSE_EXPLAINED: ["batch/hang"],
-    # The first advice is right, which is to do the work by hand.
-    Promise.NO_RESEND_ADVISED: cells("once-http once-timer", "in-doubt"),
     # A long-lived worker parks the event after an hour, before its sender gives up. A new one responds with 5xx.
     Promise.SAME_RESPONSE: [*cells("webhook batch", "bug transient not-performed call+bug"), "webhook/hang/def"],
 }
