@@ -210,8 +210,18 @@ async def test_an_event_that_is_resubmitted_with_an_edit_stores_the_retention(ho
     assert left(azurite) == (0, 0)
 
 
-async def test_a_saved_document_has_the_retention_of_the_app_that_saved_it(hotel, azurite):
-    await originals.save(hotel.services, "key", {"outbox-message": {"document": {"mail": MAIL}}})
+@pytest.mark.parametrize(
+    ("name", "original"),
+    [
+        ("outbox-message", {"document": {"mail": MAIL}}),
+        ("session:0123456789ab", {"document": {"mail": MAIL}}),
+        ("retired:7", {"consumer": "retired", "body": SMALL}),
+        ("mails-poison:1b9d6bcd-bbfd-4b2d-9b5d-ab8dfbbd4bed", {"consumer": "mails-poison", "body": SMALL}),
+    ],
+    ids=["a document", "a document named like an event", "a dead letter without a consumer", "a poison message"],
+)
+async def test_any_other_original_has_the_retention_of_the_app_that_saved_it(hotel, azurite, name, original):
+    await originals.save(hotel.services, "key", {name: original})
 
     await purge_as(bank, hotel, days_later=29)
 
