@@ -148,7 +148,11 @@ class InConsole:
             entered["result"] = RESULT
 
         preview = await self._press(page, _button_for(step), **entered)
-        result = await self._press(preview, "Confirm", why="Checked.")
+        ticked = {}
+        if "started-step" in step.arguments and 'value="started-step"' in preview:
+            ticked = {"accept": "started-step"}
+            preview = await self._press(preview, "Preview again", **ticked)
+        result = await self._press(preview, "Confirm", why="Checked.", **ticked)
         while "<progress" in result:
             await asyncio.sleep(0.05)
             result = await self._console.get(f"/do?plan={value_of('plan', preview)}")
