@@ -108,6 +108,38 @@ async def test_a_firing_retries_the_crash_of_the_firing_before_it_at_once():
 
 
 @virtual_time
+async def test_the_firing_for_the_next_time_retries_a_crash_at_once():
+    gym = await opened("ann", schedule="0 0,1 2 1 * *")
+    gym.before_charge = lambda _: gym.crash()
+    await gym.fire(FEB)
+
+    gym.before_charge = failing(KeyError)
+    await gym.fire(FEB + MINUTE)
+
+    assert await gym.billed("ann") == [FEB, FEB + MINUTE]
+
+
+@pytest.mark.parametrize(
+    ("first", "second"),
+    [(FEB, FEB), (FEB, None), (None, FEB)],
+    ids=["a manual run with the firing's status", "a manual run without it", "a firing during a manual run"],
+)
+@virtual_time
+async def test_a_manual_run_and_a_firing_do_not_take_each_other_for_crashed(first, second):
+    gym = await slow_gym(["ann"], 60)
+    await gym.resume()
+    earlier = asyncio.create_task(gym.fire(first, now=FEB))
+    later = asyncio.create_task(gym.fire(second, now=FEB + 10 * SECOND))
+
+    await gym.wait_until(FEB + 20 * SECOND)
+    steps = (await gym.progress()).steps()
+    await asyncio.gather(earlier, later)
+
+    assert [(step.state, step.tries) for step in steps] == [(State.RUNNING, 1)]
+    assert await gym.billed("ann") == [FEB]
+
+
+@virtual_time
 async def test_a_member_that_crashes_a_poll_starves_no_other():
     names = members(120)
     gym = await slow_gym(names, 1, schedule="0 */10 * * * *", catch_up=False)
