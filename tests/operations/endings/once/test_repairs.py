@@ -72,6 +72,12 @@ async def check_incident(azurite, tmp_path, trigger, shape):
     assert operator.actions - {"discard"} == {"by hand", "resolve", "release", "resubmit", *risks}
 
 
+async def deliver(stage, source, app, message):
+    stage.worker.functions |= {each.get_function_name(): each.get_user_function() for each in app.get_functions()}
+    await source.start(stage)
+    await source.send([message])
+
+
 @pytest.mark.parametrize("trigger", ["queue", "subscription"])
 async def test_a_key_that_another_app_holds_is_repaired_with_another_name(azurite, tmp_path, monkeypatch, trigger):
     billing = SOURCES[trigger]()
@@ -80,17 +86,12 @@ async def test_a_key_that_another_app_holds_is_repaired_with_another_name(azurit
     parcels = Provider()
     message = Cell("repeat", "mismatch", "before", is_done_by_hand=False).message()
 
-    async def deliver(source, app, site):
-        monkeypatch.setenv("WEBSITE_SITE_NAME", site)
-        functions = {function.get_function_name(): function.get_user_function() for function in app.get_functions()}
-        stage.worker.functions |= functions
-        await source.start(stage)
-        await source.send([message])
-
     async with staged(app_for(billing, FUNCTION, invoices), azurite, tmp_path) as stage:
         cli = stage.hotel.cli
-        await deliver(shipping, app_for(shipping, FUNCTION, parcels), "shipping")
-        await deliver(billing, app_for(billing, FUNCTION, invoices), "billing")
+        monkeypatch.setenv("WEBSITE_SITE_NAME", "shipping")
+        await deliver(stage, shipping, app_for(shipping, FUNCTION, parcels), message)
+        monkeypatch.setenv("WEBSITE_SITE_NAME", "billing")
+        await deliver(stage, billing, app_for(billing, FUNCTION, invoices), message)
         assert invoices.payments == {}
 
         [group] = (await cli.json("status", code=1))["groups"]
@@ -100,8 +101,31 @@ async def test_a_key_that_another_app_holds_is_repaired_with_another_name(azurit
         saved = tmp_path / "body.json"
         await cli.json(*(saved if word == "FILE" else word for word in step["arguments"]))
         message = json.loads(saved.read_text())
-        await deliver(billing, app_for(billing, FUNCTION, invoices, once_name="bill"), "billing")
+        await deliver(stage, billing, app_for(billing, FUNCTION, invoices, once_name="bill"), message)
         await cli.json(*with_reason(step_with("discard", step)["arguments"]))
 
         assert (await cli.json("status"))["groups"] == []
     assert invoices.payments == parcels.payments == {message["payee"]: 1}
+
+
+async def test_a_message_that_another_app_has_parked_is_not_sent_to_this_apps_queue(azurite, tmp_path, monkeypatch):
+    shipping = SOURCES["queue"]()
+    billing = SOURCES["hub"]()
+    parcels = Provider()
+    cell = Cell("repeat", "mismatch", "before", is_done_by_hand=False)
+    corrected = tmp_path / "body.json"
+    corrected.write_text(json.dumps(cell.with_own_id))
+
+    async with staged(app_for(shipping, FUNCTION, parcels), azurite, tmp_path) as stage:
+        cli = stage.hotel.cli
+        for source, provider, site in (shipping, parcels, "shipping"), (billing, Provider(), "billing"):
+            monkeypatch.setenv("WEBSITE_SITE_NAME", site)
+            await deliver(stage, source, app_for(source, FUNCTION, provider), cell.message())
+
+        [group] = (await cli.json("status", code=1))["groups"]
+        assert not step_with("resubmit", group["next_step"])
+
+        [parked] = (await cli.json("parked", "list"))["messages"]
+        await cli.json("parked", "resubmit", parked["name"], "--body", corrected, "--why", "Own id.", code=1)
+        await shipping.drain()
+    assert parcels.payments == {cell.name: 1}
