@@ -16,7 +16,8 @@ from typing import Any
 from ..errors import Unstorable
 from ..storage.serialization import to_json
 
-_UNCHANGED = (str, int, bool, type(None))
+_UNCHANGED = frozenset({str, int, bool, type(None)})
+_TEXT = frozenset({str})
 _WRITTEN_AS_TEXT = (PurePath, timedelta, IPv4Address, IPv6Address, IPv4Network, IPv6Network)
 
 
@@ -31,7 +32,21 @@ def canonical_json(value: object, *, without_null_fields: bool = False) -> bytes
         raise TypeError(f"A value of type {type(value).__name__} is nested too deeply") from None
 
 
-def _converted(value: object, without_null_fields: bool) -> object:
+def _converted(value: Any, without_null_fields: bool) -> object:
+    """Plain JSON, which can be large, takes the first three branches. They only save time."""
+    kind = type(value)
+    if kind is dict and _TEXT.issuperset(map(type, value)):
+        if _UNCHANGED.issuperset(map(type, value.values())):
+            return value
+        return {
+            name: item if type(item) in _UNCHANGED else _converted(item, without_null_fields)
+            for name, item in value.items()
+        }
+    if kind is list:
+        return [item if type(item) in _UNCHANGED else _converted(item, without_null_fields) for item in value]
+    if kind is float:
+        return int(value) if value.is_integer() else value
+
     try:
         dumped = to_json(value)
     except (TypeError, ValueError, Unstorable) as error:  # The text of a model's error may quote its values.

@@ -6,6 +6,7 @@ from contextlib import suppress
 from dataclasses import replace
 from datetime import timedelta
 from typing import Annotated
+from unittest.mock import Mock
 
 import azure.functions as func
 import httpx
@@ -115,6 +116,18 @@ async def test_nothing_stored_names_the_caller_or_shows_that_two_keys_share_one(
     assert "ann@" not in json.dumps(document.body)
     assert set(first.origin) == {"caller", "path", "query"}
     assert not set(first.origin.values()) & set(second.origin.values())
+
+
+async def test_a_new_request_takes_two_writes_and_its_copy_one_request():
+    route = Route(caller=user_of)
+    runtime = route.harness._sandbox.once.runtime
+    [(name, store)] = runtime.stores.items()
+    runtime.stores[name] = counted = Mock(wraps=store, partition_property=store.partition_property, traits=store.traits)
+
+    await route.statuses(request())
+    assert [call[0] for call in counted.method_calls] == ["commit", "commit"]
+    await route.statuses(request())
+    assert len(counted.method_calls) == 3
 
 
 async def test_a_stopped_key_keeps_its_caller_and_request_when_an_operator_finishes_it():
