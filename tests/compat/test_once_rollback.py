@@ -1,5 +1,7 @@
 """Version 0.15.0 knows the copies of the calls that this version has recorded."""
 
+import hashlib
+
 import azure.functions as func
 import pytest
 from pydantic import BaseModel, SecretStr
@@ -36,7 +38,7 @@ async def test_a_helper_stores_its_fingerprint_where_that_version_does_not_compa
 
     key = await stored_key(harness)
     assert key["fingerprint"] == MATCHES_ANY_CONTENT
-    assert key["selectedFingerprint"] == str(Fingerprint.of(b'{"seat": 9}'))
+    assert key["selectedFingerprint"] == MATCHES_ANY_CONTENT + hashlib.sha256(b'{"seat": 9}').hexdigest()
 
 
 @pytest.mark.parametrize(

@@ -118,16 +118,14 @@ async def test_nothing_stored_names_the_caller_or_shows_that_two_keys_share_one(
     assert not set(first.origin.values()) & set(second.origin.values())
 
 
-async def test_a_new_request_takes_two_writes_and_its_copy_one_request():
+async def test_comparing_the_caller_and_the_request_takes_no_further_request():
     route = Route(caller=user_of)
     runtime = route.harness._sandbox.once.runtime
     [(name, store)] = runtime.stores.items()
     runtime.stores[name] = counted = Mock(wraps=store, partition_property=store.partition_property, traits=store.traits)
 
-    await route.statuses(request())
-    assert [call[0] for call in counted.method_calls] == ["commit", "commit"]
-    await route.statuses(request())
-    assert len(counted.method_calls) == 3
+    assert await route.statuses(request(), request()) == [201, 201]
+    assert [call[0] for call in counted.method_calls] == ["commit", "commit", "commit", "read"]
 
 
 async def test_a_stopped_key_keeps_its_caller_and_request_when_an_operator_finishes_it():
