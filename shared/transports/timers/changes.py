@@ -144,7 +144,7 @@ def _first_not_begun(progress: Progress, until: datetime, partition: str | None)
     first = cursor.next
     if partition is not None:
         if cursor.after is not None and partition <= cursor.after:
-            first = cursor.timetable.following(first)
+            first = cursor.following(first)
         if partition in progress.skipped:
-            first = max(first, cursor.timetable.after(progress.skipped[partition]))
+            first = max(first, cursor.following(progress.skipped[partition]))
     return first if first <= until else None

@@ -7,6 +7,7 @@ import pytest
 from shared.idempotency import Refused
 from shared.transports.timers.changes import Behind, retry, skip, skip_steps, times_behind
 from shared.transports.timers.record import Lease, State, Step
+from shared.transports.timers.timetable import Timetable
 from tests.support.effect_bench import virtual_time
 from tests.support.gym import Gym, at, failing
 
@@ -82,6 +83,24 @@ async def test_a_time_that_has_not_reached_a_partition_is_not_behind_its_step():
     assert behind == [Behind("ann", MAR, MAY, 3), Behind("cy", MAR, APR, 2)]
     assert skip(progress, MAY, "ann").first is None
     assert skip(progress, MAY, "cy").first == MAY
+
+
+@pytest.mark.parametrize("has_begun", [False, True])
+@virtual_time
+async def test_a_partitions_skip_names_the_time_that_a_moved_schedule_still_owes(has_begun):
+    gym = Gym()
+    await gym.join("ann", "bob")
+    await gym.resume()
+    progress = await gym.progress()
+    cursor = progress.record.head.cursor
+
+    if has_begun:
+        cursor.begin("ann", is_complete=False)
+    else:
+        skip(progress, FEB, "ann")
+    cursor.reschedule(Timetable("0 0 2 15 * *"), at(5, 10))
+
+    assert skip(progress, APR, "ann").first == MAR
 
 
 @virtual_time
