@@ -14,6 +14,16 @@ from ..operations.failed_messages.selection import find_selected
 
 MAX_BODY = 2**20
 """The largest body, in bytes, that a page shows in full and allows to be edited."""
+_CHOICES = {
+    "new_id": "new message id",
+    "partition_key": "partition key",
+    "subject": "subject",
+    "properties": "set properties",
+    "remove_properties": "remove properties",
+    "to": "successor",
+    "beyond": "beyond retention",
+}
+"""The label of each field with which a resubmission can be changed. A preview shows the body as a diff."""
 
 
 def filters_of(values: Mapping[str, object]) -> dict[str, str]:
@@ -37,6 +47,11 @@ async def matching(
 def selection_of(filters: Mapping[str, str]) -> Selection:
     consumer, reason, message_id = (filters[name] or None for name in ("consumer", "reason", "message_id"))
     return Selection(consumer=consumer, reason=reason, message_id=message_id, cause=filters["text"] or None)
+
+
+def choices_of(form: Mapping[str, str]) -> dict[str, str]:
+    """Return the fields of a resubmission that the operator has filled in, by their labels."""
+    return {label: form[name].strip() for name, label in _CHOICES.items() if form.get(name, "").strip()}
 
 
 def edit_of(form: Mapping[str, object]) -> Edit:

@@ -4,6 +4,7 @@ from collections.abc import Sequence
 
 from ..operations.audit.trail import Audit
 from ..operations.environment.services import Services
+from ..operations.failed_messages.grouping import Cause
 from ..operations.pending import Pending
 from ..operations.shown import is_as_shown, versions_of
 from ..operations.stuck_work import outbox, outbox_backlog
@@ -30,7 +31,8 @@ def sending_plan(services: Services, names: Sequence[str]) -> Plan:
         results.progress = 0, len(items)
 
         def report(item: Pending) -> None:
-            results.rows.append(Row(item.name, outcome, f"A message to {item.owner}.", partitions=[item.partition]))
+            detail = f"A message to {item.owner}."
+            results.rows.append(Row(item.name, outcome, detail, partitions=[item.partition], cause=Cause.of_item(item)))
             results.progress = len(results.rows), len(items)
 
         await outbox_backlog.send_all(services, items, audit, report)

@@ -25,6 +25,10 @@ class Preview:
     """The kinds of risk whose checkboxes the operator has ticked."""
     shown: Mapping[str, str] = field(default_factory=dict)
     """The version of each item in the preview, by its place."""
+    changes: Mapping[str, Sequence[str]] = field(default_factory=dict)
+    """The warnings of each item that the preview would change, by its name."""
+    risks: Mapping[str, str] = field(default_factory=dict)
+    """The explanation beside each checkbox, by its kind of risk."""
 
 
 class Previews:
@@ -40,6 +44,9 @@ class Previews:
             del self._kept[next(iter(self._kept))]
         return id
 
+    async def get(self, id: str) -> Preview | None:
+        return self._kept.get(id)
+
     async def take(self, id: str) -> Preview | None:
         return self._kept.pop(id, None)
 
@@ -53,8 +60,11 @@ class SavedPreviews(Previews):
     async def add(self, preview: Preview) -> str:
         return await asyncio.to_thread(self._write, preview)
 
+    async def get(self, id: str) -> Preview | None:
+        return await asyncio.to_thread(self._read, id, removes=False)
+
     async def take(self, id: str) -> Preview | None:
-        return await asyncio.to_thread(self._remove, id) if re.fullmatch("[0-9a-f]{32}", id) else None
+        return await asyncio.to_thread(self._read, id, removes=True)
 
     def _write(self, preview: Preview) -> str:
         file = self._folder / secrets.token_hex(16)
@@ -64,10 +74,13 @@ class SavedPreviews(Previews):
             old.unlink(missing_ok=True)
         return file.name
 
-    def _remove(self, id: str) -> Preview | None:
+    def _read(self, id: str, *, removes: bool) -> Preview | None:
+        if not re.fullmatch("[0-9a-f]{32}", id):
+            return None
         try:
             text = (self._folder / id).read_text(encoding="ascii")
-            (self._folder / id).unlink()  # Of two concurrent confirmations, only one gets past this.
+            if removes:
+                (self._folder / id).unlink()  # Of two concurrent confirmations, only one gets past this.
         except FileNotFoundError:
             return None
         return Preview(**json.loads(text))

@@ -8,8 +8,9 @@ from http import HTTPStatus
 from ..operations.audit.trail import Audit
 from ..operations.environment.services import Services
 from ..operations.errors import Gaps, InvalidRequest, Misconfigured, ServiceUnavailable
-from ..operations.risks import Risk, Risks
-from ..operations.shown import Shown
+from ..operations.failed_messages.grouping import Cause
+from ..operations.risks import RiskKind, Risks
+from ..operations.shown import CHANGED, Shown
 from ..operations.steps import Step
 from .previews import Preview
 from .rendering import explanation
@@ -30,6 +31,9 @@ class Row:
     next_step: Step | None = None
     partitions: Sequence[str] = ()
     message_id: str | None = None
+    warnings: Sequence[str] = ()
+    """The item's risks and open calls. If another appears after the preview, the operator is asked again."""
+    cause: Cause | None = None
 
 
 @dataclass(slots=True)
@@ -49,12 +53,28 @@ class Results:
     """The versions that the preview showed. None during the preview."""
     seen: dict[str, str] = field(default_factory=dict)
     """The versions of the items that the action has read."""
-    foreseen: Sequence[Risk] = ()
-    """The risks of the action, including the accepted ones."""
     summary: str = ""
     """Replaces the count of the rows, if a row can stand for several items."""
     outdated: str = ""
     """Why the confirmation has changed nothing, and needs a new preview."""
+
+    @classmethod
+    def before(cls, preview: Preview) -> "Results":
+        """Return the empty results of an action with the preview's accepted risks."""
+        return cls(risks=Risks(frozenset(map(RiskKind, preview.accepted))))
+
+    def difference_from(self, preview: Preview) -> str:
+        """Say what this dry run has found that the preview did not show. An item that has gone makes no difference."""
+        if any(preview.shown.get(place, version) != version for place, version in self.seen.items()):
+            return f"An item {CHANGED}"
+
+        for row in self.rows:
+            if row.name not in preview.changes:
+                if row.changes:
+                    return f"{row.name} would now be changed too."
+            elif not set(row.warnings) <= set(preview.changes[row.name]):
+                return f"{row.name} has a new risk or warning."
+        return ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -68,9 +88,14 @@ class Plan:
     """The filters of the list page that the operator returns to afterwards."""
     shows_progress: bool = False
     """Whether the action can take minutes, so that a page shows its progress instead of waiting for its result."""
+    choices: Mapping[str, str] = field(default_factory=dict)
+    """What the operator has entered on the page before, by its label."""
 
-    async def perform(self, services: Services, why: str | None, results: Results) -> None:
-        """Without `why`, it is a dry run. After a failure, `results` has the error and the rows up to that point."""
+    async def perform(self, services: Services, preview: Preview, why: str | None, results: Results) -> None:
+        """Without `why`, it is a dry run. After a failure, `results` has the error and the rows up to that point.
+
+        A change begins with another dry run, and goes ahead only if the preview is still true.
+        """
         has_begun = False
         try:
             if why == "":
@@ -81,7 +106,12 @@ class Plan:
                 audit.warn = results.gaps.warn
 
             has_begun = True
-            await self.run(audit, results)
+            if audit:
+                present = Results.before(preview)
+                await self.run(None, present)
+                results.outdated = present.difference_from(preview)
+            if not results.outdated:
+                await self.run(audit, results)
         except (InvalidRequest, ServiceUnavailable) as failure:
             results.code, results.error = explanation(failure)
             results.can_retry = not has_begun or isinstance(failure, ServiceUnavailable | Misconfigured)
@@ -112,7 +142,7 @@ class Runs:
         finished = [each for each, run in self._kept.items() if run.task.done()]
         for old in finished[:-_MAX_FINISHED]:
             del self._kept[old]
-        task = asyncio.create_task(plan.perform(self._services, why, results))
+        task = asyncio.create_task(plan.perform(self._services, preview, why, results))
         self._kept[id] = Run(preview, why, plan, results, task)
         return self._kept[id]
 

@@ -1,9 +1,12 @@
 """Defines the console's action for `sessions repair`."""
 
+from collections import Counter
 from collections.abc import Sequence
+from dataclasses import replace
 
 from ..operations.audit.trail import Audit
 from ..operations.environment.services import Services
+from ..operations.risks import Risk
 from ..operations.shown import versions_of
 from ..operations.stuck_work.sessions.repair import Repair
 from ..operations.stuck_work.sessions.results import Repaired
@@ -14,11 +17,15 @@ def repair_plan(services: Services, names: Sequence[str], without: str | None) -
     """`without` is the first awaited message, if it is to be given up."""
 
     async def run(audit: Audit | None, results: Results) -> None:
+        of_earlier_sessions = Counter[Risk]()
+
         def show(finished: int, total: int) -> None:
             results.progress = finished, total
 
         def report(result: Repaired) -> None:
-            results.rows.append(_row(result, dry_run=audit is None))
+            own = results.risks.foreseen - of_earlier_sessions
+            of_earlier_sessions.update(own)
+            results.rows.append(replace(_row(result, dry_run=audit is None), warnings=[risk.text for risk in own]))
 
         repair = Repair(
             services=services,

@@ -76,13 +76,10 @@ def timer_plan(services: Services, action: str, form: Mapping[str, str]) -> Plan
         try:
             changed = await change(services, request, audit, results.risks, results.shown)
         except OutdatedPreview:
-            results.outdated = f"{request.name} {CHANGED} This is the new preview."
+            results.outdated = f"{request.name} {CHANGED}"
             return
 
-        if audit and changed.refused:
-            results.outdated = "A risk is not accepted, so nothing was changed. This is the new preview."
-        else:
-            _report(changed, results, is_preview=not audit)
+        _report(changed, results, is_preview=not audit)
 
     return Plan(action.capitalize(), "timers", run, destructive=action == "skip")
 
@@ -90,13 +87,12 @@ def timer_plan(services: Services, action: str, form: Mapping[str, str]) -> Plan
 def _report(changed: TimerChange, results: Results, *, is_preview: bool) -> None:
     outcome = f"would be {changed.request.outcome}" if is_preview else changed.request.outcome
     results.seen |= versions_of([changed])
-    results.foreseen = changed.risks
     results.summary = f"{outcome.capitalize()}: {changed.description}"
     if changed.refused:
         outcome = "not changed"
         results.summary = f"Not changed: {changed.description} {refusal_of(changed.refused)}"
 
-    row = partial(Row, outcome=outcome, changes=not changed.refused)
+    row = partial(Row, outcome=outcome, changes=not changed.refused, warnings=[risk.text for risk in changed.risks])
     for item in changed.items:
         results.rows.append(row(item.name, detail=item.detail, partitions=item.partitions))
     if changed.effect.released:

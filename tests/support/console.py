@@ -34,7 +34,8 @@ class Console:
         return await self._text(response, status)
 
     async def confirm(self, preview, status=200):
-        return await self.post("/do", status, plan=value_of("plan", preview), why="Checked.")
+        ticked = re.findall('name="accept" value="([^"]+)"[^>]* checked', preview)
+        return await self.post("/do", status, plan=value_of("plan", preview), why="Checked.", accept=ticked)
 
     async def press(self, path, **form):
         """Submit the form at `path` for the first item on its list page, then confirm on the preview page."""
