@@ -1,0 +1,56 @@
+"""A repair peeks at each dead letter a bounded number of times, however the sessions' messages are interleaved."""
+
+from itertools import product
+
+import pytest
+from azure.servicebus import ServiceBusMessage
+from azure.servicebus.aio import ServiceBusReceiver
+
+from tests.support.hotel import booking
+from tests.support.hotel_sessions import fix, working
+
+ROOMS = [f"room-{number}" for number in range(6)]
+STEPS = range(20)
+LETTERS = len(ROOMS) * len(STEPS)
+
+
+@pytest.fixture
+def pages(monkeypatch):
+    """The number of messages that each peek has returned."""
+    sizes = []
+    peek = ServiceBusReceiver.peek_messages
+
+    async def counted(*arguments, **options):
+        page = await peek(*arguments, **options)
+        sizes.append(len(page))
+        return page
+
+    monkeypatch.setattr(ServiceBusReceiver, "peek_messages", counted)
+    return sizes
+
+
+async def preview_repair(hotel, order):
+    """Block each room's session with messages in this order, and return what a repair would resubmit for each."""
+    async with hotel.services.service_bus().get_queue_sender("stays") as sender:
+        for room, step in order:
+            body = booking(room, fault="" if step else "Refused")
+            await sender.send_messages(ServiceBusMessage(body, message_id=f"{room}-{step}", session_id=room))
+    async with working(hotel, "stays", sessions=ROOMS):
+        pass
+    for room in ROOMS:
+        await fix(hotel, partition=room)
+
+    report = await hotel.cli.json("sessions", "repair", *(f"stays:{room}" for room in ROOMS), "--dry-run")
+    return [result["resubmitted"] for result in report["results"]]
+
+
+async def test_interleaved_letters_are_not_read_again_for_each_letter(hotel, pages):
+    in_turns = [(room, step) for step in STEPS for room in ROOMS]
+
+    assert await preview_repair(hotel, in_turns) == [len(STEPS)] * len(ROOMS)
+    assert sum(pages) <= 6 * LETTERS
+
+
+async def test_dense_letters_are_read_with_one_request_for_each_session(hotel, pages):
+    assert await preview_repair(hotel, product(ROOMS, STEPS)) == [len(STEPS)] * len(ROOMS)
+    assert [size for size in pages if size] == [LETTERS, *[len(STEPS)] * len(ROOMS)]
