@@ -5,13 +5,14 @@ Each lists work that is stuck (external calls, sessions or outgoing messages), a
 
 import asyncio
 import json
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 
 import click
 
+from ..operations.audit.earlier_try import EarlierTry
 from ..operations.errors import Gaps, InvalidRequest, ServiceUnavailable
 from ..operations.failed_messages.once_keys import FINISHED, SEND_AGAIN
-from ..operations.pending import Change, InvalidNames, Pending, change_each
+from ..operations.pending import Change, Finished, InvalidNames, Pending, change_each
 from ..operations.risks import accepting, kinds_of, refusal_with_options
 from ..operations.shown import Shown, versions_of
 from ..operations.status.report import PENDING, with_next_steps
@@ -77,26 +78,31 @@ async def apply(
     consequence: str = "",
     after_names: Sequence[str] = (),
     options: Sequence[str] = (),
+    parameters: Mapping[str, object] | None = None,
+    gaps: Gaps | None = None,
 ) -> ExitCode:
     """Change the named items, and print each one. `done` names the change, for example "discarded".
 
     `after_names` and `options` are the command's other arguments, for printing it again without its invalid names.
+    `parameters` tell this change from another in the audit trail.
     """
     services, out = operator.services, operator.out
-    gaps = Gaps()
+    gaps = gaps or Gaps()
+    earlier_try = EarlierTry(services, str(click.get_current_context().command.name), parameters or {})
+    finished = Finished(earlier_try) if len(names) > 1 else None
     items: list[Pending] = []
     skipped: list[Pending] = []
     shown: Shown | None = None
 
     async def show() -> None:
         nonlocal shown
-        found = [item async for item in change_each(change, services, names, None)]
+        found = [item async for item in change_each(change, services, names, None, finished=finished)]
         show_items(operator, found)
         shown = versions_of(found)
 
     try:
         audit = await operator.begin_change(why, dry_run=dry_run, show=show)
-        async for item in change_each(change, services, names, audit, operator.risks, shown):
+        async for item in change_each(change, services, names, audit, operator.risks, shown, finished):
             if item.refused:
                 out.line(f"{subject(item)}: skipped.")
                 out.paragraph("  ", refusal_with_options(item.refused))
@@ -119,14 +125,21 @@ async def apply(
     except asyncio.CancelledError:
         gaps.errors.append(ServiceUnavailable("Interrupted. One more item may or may not have been changed."))
 
+    earlier = finished.names if finished else {}
+    for name, sentence in earlier.items():
+        out.line(f"{name}: {sentence}")
+
     if items and not dry_run:
         was_finished = any(item.state == FINISHED for item in items)
         operator.show_step(Step(SEND_AGAIN if was_finished else "See what is left to do.", ("status",)))
 
     changed = list(map(for_json, items))
+    result: Mapping[str, object]
     result = changed[0] if len(names) == len(changed) == 1 else {"count": len(changed), "items": changed}
     at_risk = {"skipped": [_skipped_for_json(item) for item in skipped]} if skipped else {}
     outcome = "skipped" if skipped and not items else done
+    if earlier:
+        result = {**result, "finished_earlier": list(earlier)}
     operator.finish({"dry_run": dry_run, **result, **at_risk, "outcome": outcome}, gaps)
     return ExitCode.ATTENTION if skipped else ExitCode.OK
 

@@ -1,7 +1,7 @@
 """Defines the console buttons that act on unfinished external calls, blocked sessions and unsent outbox messages."""
 
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 from ..operations.audit.trail import Audit
 from ..operations.environment.services import Services
@@ -19,6 +19,8 @@ class Operation:
     states: tuple[str, ...] = ()
     """The states that a call, session or message must be in for the button to appear. If empty, it always appears."""
     destructive: bool = False
+    parameters: Mapping[str, object] = field(default_factory=dict)
+    """What the audit trail records to tell this change from another with the same action."""
 
 
 OPERATIONS = {
@@ -97,4 +99,5 @@ def resolution(form: Mapping[str, object]) -> Operation:
         f"When the message runs again, the handler receives this result: {text}"
         if is_done
         else "When the message runs again, the call is made again.",
+        parameters={"effect": effect, "done": is_done},
     )

@@ -29,6 +29,9 @@ class Preview:
     """The warnings of each item that the preview would change, by its name."""
     risks: Mapping[str, str] = field(default_factory=dict)
     """The explanation beside each checkbox, by its kind of risk."""
+    finished: Sequence[str] = ()
+    """The items that are no longer among `names`, because an interrupted try has changed them."""
+    was_interrupted: bool = False
 
 
 class Previews:

@@ -5,6 +5,7 @@ from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from http import HTTPStatus
 
+from ..operations.audit.earlier_try import FINISHED_EARLIER
 from ..operations.audit.trail import Audit
 from ..operations.environment.services import Services
 from ..operations.errors import Gaps, InvalidRequest, Misconfigured, ServiceUnavailable
@@ -35,6 +36,10 @@ class Row:
     """The item's risks and open calls. If another appears after the preview, the operator is asked again."""
     cause: Cause | None = None
 
+    @classmethod
+    def finished_earlier(cls, name: str, detail: str = "An earlier try has finished it.") -> "Row":
+        return cls(name, FINISHED_EARLIER, detail, changes=False)
+
 
 @dataclass(slots=True)
 class Results:
@@ -60,8 +65,9 @@ class Results:
 
     @classmethod
     def before(cls, preview: Preview) -> "Results":
-        """Return the empty results of an action with the preview's accepted risks."""
-        return cls(risks=Risks(frozenset(map(RiskKind, preview.accepted))))
+        """Return the results with which an action starts: its accepted risks, and what earlier tries have done."""
+        rows = list(map(Row.finished_earlier, preview.finished))
+        return cls(rows, risks=Risks(frozenset(map(RiskKind, preview.accepted))))
 
     def difference_from(self, preview: Preview) -> str:
         """Say what this dry run has found that the preview did not show. An item that has gone makes no difference."""

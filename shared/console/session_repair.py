@@ -45,6 +45,8 @@ def repair_plan(services: Services, names: Sequence[str], without: str | None) -
 
 def _row(result: Repaired, *, dry_run: bool) -> Row:
     detail = result.summary(dry_run=dry_run)
+    if result.was_open and not result.problem:
+        return Row(result.name, "already open", detail)
     if not result.problem:
         return Row(result.name, "would be repaired" if dry_run else "repaired", detail, next_step=result.next_step)
     outcome = "would stay blocked" if dry_run else "still blocked"

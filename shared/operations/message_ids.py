@@ -146,10 +146,14 @@ def prefix_in(id: str) -> str | None:
     return match[1] if match else None
 
 
+class Ambiguous(InvalidRequest):
+    """An id fits several items."""
+
+
 def require_one(id: str, names: Collection[str]) -> None:
     """Raise `InvalidRequest` if `id` has matched several items. `names` are the names that tell them apart."""
     if len(names) > 1:
-        raise InvalidRequest(f"is ambiguous. Use one of: {first_names(sorted(names), _MAX_LISTED)}.", name=id)
+        raise Ambiguous(f"is ambiguous. Use one of: {first_names(sorted(names), _MAX_LISTED)}.", name=id)
 
 
 def _named_ids(record: MessageIds) -> set[tuple[str, str]]:

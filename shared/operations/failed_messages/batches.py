@@ -9,7 +9,9 @@ from .lock_errors import NotOpened
 from .model import FailedMessage, FailedMessages, OpenMessage
 from .results import Disposition, Report, Result
 
-_NOT_RECEIVED = "Not found, or locked by another receiver. If a command was just killed, run this again in a minute."
+_NOT_RECEIVED = (
+    "Not found, or locked by another receiver. If a command was just killed or interrupted, run this again in a minute."
+)
 
 type Process = Callable[[Sequence[OpenMessage], Report], Awaitable[None]]
 """Changes a batch. Before it raises an error, it reports each message that it may have changed."""

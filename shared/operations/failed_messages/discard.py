@@ -6,6 +6,7 @@ from dataclasses import dataclass
 from itertools import groupby
 
 from ...app import Declared, Service
+from ..audit.earlier_try import EarlierTry
 from ..audit.trail import Audit, Subject
 from ..environment.app_code import AppCode
 from ..environment.services import Services
@@ -31,6 +32,10 @@ class Discard:
     """Records the removals in the audit trail. None makes this a dry run."""
     is_named: bool = True
     """Whether the operator has named the messages or their entity. Otherwise those of other apps are skipped."""
+
+    @property
+    def earlier_try(self) -> EarlierTry:
+        return EarlierTry(self.services, "discard")
 
     async def run(self, messages: Sequence[FailedMessage], report: Report) -> None:
         """Discard the messages and report each result. Raises `InvalidRequest` or `ServiceUnavailable`."""

@@ -20,6 +20,7 @@ from typing import Any
 from azure.storage.queue.aio import QueueClient
 
 from ...app import Service
+from ..audit.earlier_try import EarlierTry
 from ..audit.trail import FAILED, Audit, Subject, actions_since
 from ..environment.services import Services
 from ..environment.sources import connected
@@ -82,8 +83,14 @@ class PoisonRepair:
             is_complete = True
             for _, result in await self._plan(await self.source.peek(self.selection, self.gaps)):
                 tell(result)
+
+        earlier = EarlierTry(self.source.services, "discard" if self.discards else "resubmit", self.edit.parameters())
+        finished = await earlier.finished(missing, are_gone=bool(self.audit) and is_complete)
         for name in sorted(missing):
-            report(Result(name, Disposition.UNAVAILABLE, "Not found, or hidden by another command."))
+            if name in finished:
+                report(Result.finished_earlier(name, finished[name]))
+            else:
+                report(Result(name, Disposition.UNAVAILABLE, "Not found, or hidden by another command."))
         return is_complete
 
     def _validate(self) -> None:

@@ -5,6 +5,7 @@ from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, field, replace
 from enum import StrEnum
 
+from ..audit.earlier_try import FINISHED_EARLIER
 from ..risks import RiskKind, kinds_of
 from ..text import first_names, with_arguments
 from .prediction import Advice, Prediction
@@ -20,6 +21,7 @@ class Disposition(StrEnum):
     RESUBMITTED = "resubmitted"
     ALREADY_PROCESSED = "already processed"
     DISCARDED = "discarded"
+    FINISHED = FINISHED_EARLIER
     SKIPPED = "skipped"
     FAILED = "failed again"
     UNAVAILABLE = "unavailable"
@@ -29,6 +31,11 @@ class Disposition(StrEnum):
     def removes(self) -> bool:
         """Whether this outcome takes the message off the list of failed messages."""
         return self in (Disposition.RESUBMITTED, Disposition.ALREADY_PROCESSED, Disposition.DISCARDED)
+
+    @property
+    def is_done(self) -> bool:
+        """Whether nothing is left to do for the message."""
+        return self.removes or self is Disposition.FINISHED
 
     def label(self, *, dry_run: bool) -> str:
         verb = "removed (already processed)" if self is Disposition.ALREADY_PROCESSED else self.value
@@ -71,6 +78,10 @@ class Result:
     @classmethod
     def unknown(cls, name: str, detail: str) -> "Result":
         return cls(name, Disposition.UNKNOWN, detail, remarks=[detail])
+
+    @classmethod
+    def finished_earlier(cls, name: str, detail: str) -> "Result":
+        return cls(name, Disposition.FINISHED, detail, remarks=[detail])
 
     def with_remark(self, remark: str) -> "Result":
         return replace(self, detail=f"{self.detail} {remark}", why="", remarks=[*self.remarks, remark])

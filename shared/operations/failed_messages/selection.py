@@ -37,6 +37,12 @@ class _UnknownConsumer(InvalidRequest):
     pass
 
 
+class MissingNames(NotFound):
+    def __init__(self, names: Collection[str]) -> None:
+        super().__init__(f"Not found: {', '.join(sorted(names))}.")
+        self.names = names
+
+
 async def find_selected(
     services: Services, source: FailedMessages, selection: Selection, gaps: Gaps, *, partial: bool = False
 ) -> Sequence[FailedMessage]:
@@ -214,7 +220,7 @@ async def _with_id(
 
 def _report_missing(names: Collection[str], gaps: Gaps) -> None:
     if names:
-        gaps.errors.append(NotFound(f"Not found: {', '.join(sorted(names))}."))
+        gaps.errors.append(MissingNames(names))
 
 
 def _commands(services: Services, source: FailedMessages) -> dict[str, str | None]:

@@ -9,16 +9,18 @@ from ...idempotency import CommitConflict
 from ...idempotency.documents.filters import filter_of
 from ...idempotency.storage.partition_key import PartitionKey
 from ...transports.timers.changes import retry, skip, skip_steps
+from ..audit.earlier_try import EarlierTry
 from ..audit.trail import Audit, Outcomes
 from ..environment.services import Services
 from ..errors import InvalidRequest, Misconfigured, ServiceUnavailable, choices
 from ..risks import Risks
 from ..shown import CHANGED, Shown, is_as_shown
-from ..text import clipped
+from ..text import clipped, first_names
 from .timer_calls import calls_of, lift_refusals
 from .timer_plans import Request, TimerChange
 from .timers import LIST, catches_up, names, read, time_text
 
+_NAMES_SHOWN = 10
 _MAX_SAVES = 5
 """A running timer writes its record too, so a change can meet several conflicts."""
 
@@ -37,7 +39,8 @@ async def change(
     await _require_valid(services, request)
     planned = await _plan(services, request)
     if not planned.effect:
-        raise InvalidRequest(_nothing_to_do(request), LIST, advice="See the list.", name=request.name)
+        problem = _nothing_to_do(request) + await _finished_earlier(services, request)
+        raise InvalidRequest(problem, LIST, advice="See the list.", name=request.name)
     if not is_as_shown(planned, shown):
         raise OutdatedPreview(CHANGED, name=request.name)
 
@@ -113,6 +116,13 @@ def _nothing_to_do(request: Request) -> str:
     if request.time:
         return f"lists no step of {time_text(request.time)} to {request.action}{where}."
     return f"has nothing to retry{where}."
+
+
+async def _finished_earlier(services: Services, request: Request) -> str:
+    """Name what the same request has changed, for an operator whose first try has lost its response."""
+    tried = await EarlierTry(services, request.action, request.parameters).tried()
+    own = [name for name in tried if name.partition("/")[0] == request.name]
+    return f" An earlier try has already changed: {first_names(own, _NAMES_SHOWN)}." if own else ""
 
 
 async def _save(services: Services, planned: TimerChange, outcomes: Outcomes) -> None:

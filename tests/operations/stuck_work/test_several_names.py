@@ -60,7 +60,7 @@ async def changes(hotel, action):
     ],
     ids=["resolve", "lift", "send"],
 )
-async def test_after_an_interruption_the_second_run_prints_the_command_that_finishes(
+async def test_after_an_interruption_the_second_run_changes_the_others(
     hotel, monkeypatch, arrange, command, after_names
 ):
     words = (*command, *await arrange(hotel), *after_names, *WHY)
@@ -69,9 +69,8 @@ async def test_after_an_interruption_the_second_run_prints_the_command_that_fini
         assert (await hotel.cli(*words)).code == 3
     assert len(await changes(hotel, command[1])) == 2
 
-    again = await hotel.cli(*words)
-    assert (again.code, "--correct" in again.err) == (2, False)
-    assert (await run_printed(again.err)).code == 0
+    again = await hotel.cli.json(*words)
+    assert (len(again["finished_earlier"]), again["count"]) == (2, 2)
     changed = await changes(hotel, command[1])
     assert len(changed) == len(set(changed)) == 4
 
@@ -108,7 +107,7 @@ async def test_an_interrupted_repair_by_message_ids_prints_the_names_of_its_sess
 
     monkeypatch.setattr(session_repair, "_MAX_STALL", 0)
     finished = await run_printed(interrupted.err)
-    assert "stays:1/visit-m1: 0 resubmitted. The session is open." in finished.out
+    assert "stays:1/visit-m1: The session is already open." in finished.out
     assert "stays:1/visit-m2: 0 resubmitted. The session still waits for 1." in finished.out
 
 

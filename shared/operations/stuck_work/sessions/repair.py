@@ -7,7 +7,7 @@ itself, so a repair that is interrupted, or that runs twice at once, only sends 
 
 import asyncio
 import math
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Sequence
 from contextlib import aclosing, suppress
 from dataclasses import dataclass, field, replace
 
@@ -52,6 +52,10 @@ The later time applies while the first message has a copy under way, because the
 """
 _POLL, _LAST_POLL = 0.5, 0.1
 """The seconds between two rounds. The last rounds are quick, because they must fit between the producer's messages."""
+_NOT_CLEARED = (
+    "The copies were sent, but some of their dead letters may still be listed. Run the repair again before you discard "
+    "any."
+)
 _SKIPS_A_STRICT_VERSION = (
     "The consumer has strict versions. Unless the version of this message has been applied, its entity's later "
     "versions wait for it after it is given up, and hold up the session. To continue without its change, use "
@@ -108,7 +112,7 @@ class Repair:
 
             results = Results(self.services, own, report)
             for address in opened:
-                await results.add(address, Repaired(name_of(address), 0))
+                await results.add(address, Repaired(name_of(address), 0, was_open=True))
             source = DeadLetters(self.services)
             async with (
                 aclosing(redelivery_to(self.services, declared)) as redelivery,
@@ -127,9 +131,16 @@ class Repair:
                     self._describe_interruption(letters)
                     raise
                 finally:
-                    is_finished = bool(self.audit) and all(session.address in opened for session in own)
+                    is_finished = bool(self.audit) and {session.address for session in own} <= set(opened)
                     self._describe_copies(declared, letters, is_finished=is_finished)
-                await letters.clear_up({*opened, *self._whole_partitions(names, own)}, self.gaps)
+                await self._clear_up(letters, {*opened, *self._whole_partitions(names, own)})
+
+    async def _clear_up(self, letters: SessionLetters, opened: Collection[Address]) -> None:
+        try:
+            await letters.clear_up(opened, self.gaps)
+        except (InvalidRequest, ServiceUnavailable, asyncio.CancelledError):
+            self.gaps.note(_NOT_CLEARED)
+            raise
 
     def _whole_partitions(self, names: Sequence[str], repaired: Sequence[BlockedSession]) -> set[Address]:
         """Return the named partitions whose lists are empty. An interrupted repair may have opened more sessions."""

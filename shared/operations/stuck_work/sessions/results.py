@@ -28,6 +28,8 @@ class Repaired:
     """The kinds of risk at which the repair has stopped."""
     given_up: str | None = field(default=None, repr=False)
     """The id of the message that the operator has given up."""
+    was_open: bool = field(default=False, repr=False)
+    """Whether the session was open before the command, as after an interrupted repair."""
 
     def summary(self, *, dry_run: bool) -> str:
         sent = f"{self.resubmitted:,} {'would be resubmitted' if dry_run else 'resubmitted'}."
@@ -37,6 +39,8 @@ class Repaired:
         if self.problem:
             verb = "would still wait" if dry_run else "still waits"
             return f"{sent} The session {verb} for {self.waiting:,}. {self.problem}"
+        if self.was_open:
+            return "The session is already open."
         state = "would open, unless a message is rejected again" if dry_run else "is open"
         return f"{sent} The session {state}."
 
