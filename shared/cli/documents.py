@@ -5,6 +5,7 @@ from typing import BinaryIO
 import click
 
 from ..operations import platforms
+from ..operations.commands import listing_documents
 from ..operations.database import documents, seeding
 from ..operations.environment.cosmos_queries import MAX_RESULTS
 from ..operations.errors import Gaps
@@ -77,7 +78,7 @@ async def _get(operator: Operator, container: str, partition: str, id: str) -> E
         operator.out.text(documents.as_text(document, ensure_ascii=is_windows_pipe))
     else:  # Standard output may be redirected to a file that is meant to hold the document.
         operator.out.note(f"No document {id!r} in {container}, partition {partition}. To see what is there, run:")
-        operator.out.note(f"  {operator.invocation.command_line(documents.list_arguments(container, partition))}")
+        operator.out.note(f"  {operator.invocation.command_line(listing_documents(container, partition).arguments)}")
     operator.finish({"container": container, "partition": partition, "id": id, "document": document})
     return ExitCode.OK if document else ExitCode.ATTENTION
 
@@ -101,6 +102,6 @@ async def _put(operator: Operator, container: str, file: tuple[str, bytes]) -> N
     written = await seeding.put_documents(operator.services, container, content, name)
     replaced, partitions = sum(each.replaced for each in written), {each.partition for each in written}
     operator.out.line(f"Documents in {container}: {len(written) - replaced:,} created, {replaced:,} replaced.")
-    arguments = documents.list_arguments(container, partitions.pop() if len(partitions) == 1 else None)
-    step = operator.show_step(Step("Look at the documents.", arguments))
+    listing = listing_documents(container, partitions.pop() if len(partitions) == 1 else None)
+    step = operator.show_step(Step("Look at the documents.", listing))
     operator.finish({"container": container, "count": len(written), "documents": written, "next_step": step})

@@ -10,6 +10,7 @@ from collections.abc import Mapping, Sequence
 import click
 
 from ..operations.audit.earlier_try import EarlierTry
+from ..operations.commands import STATUS
 from ..operations.errors import Gaps, InvalidRequest, ServiceUnavailable
 from ..operations.failed_messages.once_keys import FINISHED, SEND_AGAIN
 from ..operations.pending import Change, Finished, InvalidNames, Pending, change_each
@@ -131,7 +132,7 @@ async def apply(
 
     if items and not dry_run:
         was_finished = any(item.state == FINISHED for item in items)
-        operator.show_step(Step(SEND_AGAIN if was_finished else "See what is left to do.", ("status",)))
+        operator.show_step(Step(SEND_AGAIN if was_finished else "See what is left to do.", STATUS))
 
     changed = list(map(for_json, items))
     result: Mapping[str, object]

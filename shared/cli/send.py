@@ -14,6 +14,7 @@ from click.core import ParameterSource
 from ..app import DeclarationError, declarations_of
 from ..idempotency import Outgoing
 from ..operations.audit.trail import Subject
+from ..operations.commands import Action, Command
 from ..operations.dev.commits import Recording
 from ..operations.dev.deliveries import DevDeliveries, Result
 from ..operations.dev.entities import STORAGE_QUEUE, DevEntities, DevEntity
@@ -189,7 +190,7 @@ async def _to_consumers(
         with recording if dev else nullcontext():
             copies = await show_results(invocation, _with_commits(sending, recording), message.message_id)
     for id in ids_to_explain(services, destination, message):
-        operator.out.line(f"History: {invocation.command_line(['explain', id])}")
+        operator.out.line(f"History: {invocation.command_line(Command(Action.EXPLAIN, (id,)).arguments)}")
     gaps = Gaps()
     for note in recording.notes:
         gaps.note(note)

@@ -1,11 +1,11 @@
 """Defines the next step that is suggested to an operator, and the wording that several tasks share."""
 
 from collections.abc import Sequence
-from dataclasses import KW_ONLY, dataclass, field, replace
+from dataclasses import KW_ONLY, dataclass, replace
 
-from .risks import Risk, accepting, described, kinds_of
+from .commands import Action, Command
+from .risks import Risk, described, kinds_of
 
-WHY = ("--why", "REASON")
 NO_LONGER_NEEDED = "If the message is no longer needed, discard it."
 IRREVERSIBLE = "This cannot be undone."
 OUT_OF_ORDER = (
@@ -30,14 +30,7 @@ PROBABLY_FULL = (
     "Discard some first, because a resubmission sends its copy before it removes the dead letter."
 )
 _ONLY_CLEARS = "Resubmitting only clears the list."
-_IRREVERSIBLE_COMMANDS = (
-    ("dead-letters", "discard"),
-    ("parked", "discard"),
-    ("outbox", "discard"),
-    ("effects", "close"),
-    ("sessions", "unblock"),
-    ("timers", "skip"),
-)
+_IRREVERSIBLE_ACTIONS = (Action.DISCARD_MESSAGE, Action.DISCARD_OUTBOX, Action.CLOSE, Action.UNBLOCK, Action.SKIP)
 
 
 @dataclass(frozen=True, slots=True)
@@ -46,17 +39,11 @@ class Step:
 
     The first step must be harmless even if its advice is not read. A command that can double, lose or hide a message
     belongs in `otherwise`, after one that shows what the decision depends on.
-
-    A field with `repr=False` is left out of `--json`.
     """
 
     advice: str
     """What to do or check first. It names no option or button, and is true of one item or of several."""
-    arguments: tuple[str, ...]
-    """The command's arguments, without shell quoting. Words such as FILE, ID and REASON are placeholders.
-
-    If the command acts on an item, the third argument is the item's name.
-    """
+    command: Command
     otherwise: "Step | None" = None
     """The step to take instead, if only the operator can tell which of the two applies."""
     _: KW_ONLY
@@ -64,22 +51,38 @@ class Step:
     """What must be read before this step and its alternatives, such as that a rename is under way."""
     facts: str = ""
     """What is true of this item only, such as its idempotency key."""
-    preparation: tuple[str, ...] = ()
-    """The arguments of a command that changes nothing, and provides what the step needs."""
+    preparation: Command | None = None
+    """A command that changes nothing, and provides what the step needs."""
     takes_many: bool = False
     """Whether one command may take this step for several items."""
-    for_all: tuple[str, ...] = ()
-    """The arguments that take this step for every item that needs it, without naming any."""
+    for_all: Command | None = None
+    """The command that takes this step for every item that needs it, without naming any."""
     present: str = ""
     """The item's present state, if the cause that is stored with it no longer applies."""
-    is_edit: bool = field(default=False, repr=False)
-    """Whether the step resubmits a message with changes."""
-    only_clears: bool = field(default=False, repr=False)
+    only_clears: bool = False
     """Whether the step resubmits a message that needs no more work, so that no copy is sent."""
-    is_irreversible: bool = field(default=False, repr=False)
+    is_irreversible: bool = False
     """Whether the step cannot be undone, although other uses of its command are harmless."""
-    accepts: Sequence[Risk] = field(default=(), repr=False)
+    accepts: Sequence[Risk] = ()
     """The risks for which the command of the previous choice skips the item, and which this step accepts."""
+
+    @property
+    def action(self) -> Action:
+        return self.command.action
+
+    @property
+    def arguments(self) -> tuple[str, ...]:
+        """The command's words, only for showing."""
+        return self.command.arguments
+
+    @property
+    def is_edit(self) -> bool:
+        """Whether the step resubmits a message with changes."""
+        return bool(self.command.edits)
+
+    @property
+    def cannot_be_undone(self) -> bool:
+        return self.is_irreversible or self.action in _IRREVERSIBLE_ACTIONS
 
     @property
     def text(self) -> str:
@@ -87,7 +90,7 @@ class Step:
         sentences = [self.caveat, self.facts, self.advice]
         if self.only_clears:
             sentences.append(_ONLY_CLEARS)
-        if self.is_irreversible or self.arguments[:2] in _IRREVERSIBLE_COMMANDS:
+        if self.cannot_be_undone:
             sentences.append(IRREVERSIBLE)
         return " ".join(filter(None, sentences))
 
@@ -106,8 +109,8 @@ def or_accepting(step: Step, risks: Sequence[Risk]) -> Step:
     if not risks:
         return step
     advice = f"That command skips what has this risk: {described(risks)} Accept it only if it does no harm here."
-    arguments = (*step.arguments[: -len(WHY)], *accepting(kinds_of(risks)), *WHY)
-    anyway = type(step)(advice, arguments, step.otherwise, takes_many=step.takes_many, accepts=risks)
+    command = replace(step.command, accepted=(*step.command.accepted, *kinds_of(risks)))
+    anyway = Step(advice, command, step.otherwise, takes_many=step.takes_many, accepts=risks)
     return replace(step, otherwise=anyway)
 
 
@@ -128,13 +131,3 @@ def unless_only_here(trying_again: Step, otherwise: Step) -> Step:
     )
     conditional = replace(otherwise, advice=f"Only if the deployed app cannot read it either: {otherwise.advice}")
     return replace(trying_again, advice=advice, otherwise=conditional)
-
-
-def explaining(id: str) -> tuple[str, ...]:
-    """Return the arguments that show a history. The id is the third, as the name is in the step for any other item."""
-    return "explain", "--", id
-
-
-def saving_body(command: str, name: str) -> tuple[str, ...]:
-    """Return the arguments that write a failed message's body to a file."""
-    return command, "show", name, "--save-body", "FILE"

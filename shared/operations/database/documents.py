@@ -125,12 +125,6 @@ async def list_documents(
     return Listing(sorted(found[:limit], key=lambda each: (each.partition, each.id)), len(found) > limit)
 
 
-def list_arguments(container: str, partition: str | None = None) -> tuple[str, ...]:
-    """Return the arguments of the command that lists these documents."""
-    names = (container,) if partition is None else (container, partition)
-    return ("documents", "list", *(("--",) if any(name.startswith("-") for name in names) else ()), *names)
-
-
 def as_text(document: object, *, ensure_ascii: bool = False) -> str:
     """Format a document as JSON that is safe to print."""
     return "\n".join(map(_printable, json.dumps(document, indent=2, ensure_ascii=ensure_ascii).split("\n")))

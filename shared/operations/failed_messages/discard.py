@@ -8,6 +8,7 @@ from itertools import groupby
 from ...app import Declared, Service
 from ..audit.earlier_try import EarlierTry
 from ..audit.trail import Audit, Subject
+from ..commands import Filters, Options
 from ..environment.app_code import AppCode
 from ..environment.services import Services
 from ..errors import InvalidRequest, ServiceUnavailable
@@ -46,7 +47,8 @@ class Discard:
 
             why = f"Another app may read {consumer}. To include the message, select it by its name or its consumer."
             for message in group:
-                report(Result.of(message.name, Prediction(Advice.SKIP, why, arguments=("--consumer", consumer))))
+                skipped = Prediction(Advice.SKIP, why, remedy=Options(filters=Filters(consumer)))
+                report(Result.of(message.name, skipped))
 
     async def _processed(self, batch: Sequence[OpenMessage]) -> set[str]:
         """Name the messages that are already processed, as after a killed resubmission or during a session's repair."""

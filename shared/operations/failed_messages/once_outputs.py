@@ -7,9 +7,10 @@ so corrected code helps only after the key has been freed.
 from contextlib import suppress
 
 from ...app import Service
+from ..commands import Command, freeing_key
 from ..environment.services import Services
 from ..errors import InvalidRequest, ServiceUnavailable
-from ..steps import WHY, Step
+from ..steps import Step
 from ..text import with_arguments
 
 _FREE = (
@@ -41,8 +42,7 @@ async def freeing(services: Services, function: str, key: str | None) -> Step | 
     if found is None or found[1].result is None:
         return None
 
-    arguments = ("effects", "resolve", key, function, "--not-done", "--correct", *WHY)
-    return Step(_FREE, arguments, takes_many=True, is_irreversible=True)
+    return Step(_FREE, freeing_key("dead-letters", function, key), takes_many=True, is_irreversible=True)
 
 
 async def with_freeing(services: Services, function: str, key: str | None, text: str) -> str:
@@ -51,6 +51,6 @@ async def with_freeing(services: Services, function: str, key: str | None, text:
     return f"{text} {with_arguments(step.advice, step.arguments)}" if step else text
 
 
-def finding_keys(listing: tuple[str, ...]) -> Step:
+def finding_keys(listing: Command) -> Step:
     """Advise on a whole queue, whose keys have not been read."""
     return Step(f"{_REPEATED} If the host refuses that output, the list shows how to free the key.", listing)

@@ -11,10 +11,10 @@ from operator import attrgetter
 
 from ...idempotency import Claims
 from ...idempotency.once import crash_time
+from ..commands import Action, Command
 from ..groups import group_by
 from ..pending import Pending
-from ..steps import WHY
-from .poison_queues import TerminalStep
+from ..steps import Step
 
 _RELEASE = (
     "If no work was done by the {count:,} calls that a crash or deployment has ended, free their keys. "
@@ -40,8 +40,8 @@ def with_release(stopped: Sequence[Pending], now: datetime) -> list[Pending]:
             continue
 
         newest = max(item.since for item in items).astimezone(UTC)
-        arguments = ("effects", "release", function, f"{newest:%Y-%m-%dT%H:%M:%S.%f}Z", *WHY)
-        release = TerminalStep(_RELEASE.format(count=len(items)), arguments, takes_many=True, is_irreversible=True)
+        command = Command(Action.RELEASE, (function,), operand=f"{newest:%Y-%m-%dT%H:%M:%S.%f}Z")
+        release = Step(_RELEASE.format(count=len(items)), command, takes_many=True, is_irreversible=True)
         for item in items:
             advised[item.name] = replace(item, next_step=item.next_step.or_else(release))
     return list(advised.values())

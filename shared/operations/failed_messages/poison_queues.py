@@ -5,28 +5,25 @@ A command covers a poison queue only if it names that queue.
 
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from ...app import SettingsError
 from ...app.configuration.names import resolve
 from ...app.function_builders import builders_of, function_of
 from ...app.once.triggers import bindings_of
 from ...host_rules.app_settings import connection_name, connection_settings
+from ..commands import DOCTOR, Action, Command, Filters
 from ..environment.services import Services
 from ..environment.sources import Kind, Source, once_sources
 from ..errors import InvalidRequest
 from ..risks import Risk
-from ..steps import WHY, Step, or_accepting
+from ..steps import Step, or_accepting
 from . import once_queues
 from .model import Selection
 from .once_outputs import finding_keys, repeats_outputs
 
 _SUFFIX = "-poison"
 _ONE_BY_ONE = "If a message fails again, or is no longer needed, `show` says how to correct or discard it."
-
-
-class TerminalStep(Step):
-    """A step for which the console has no page."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -41,24 +38,24 @@ class PoisonQueue:
     repeats_outputs: bool = False
 
     @property
-    def listing(self) -> tuple[str, ...]:
-        return "dead-letters", "list", "--consumer", self.name
+    def listing(self) -> Command:
+        return Command(Action.LIST_MESSAGES, (), "dead-letters", filters=Filters(self.name), is_for_poison_queue=True)
 
     @property
     def read_by_app(self) -> str:
         return f"The function {self.reader} reads {self.entity}, so the commands do not change that queue."
 
-    def next_step(self, preparation: tuple[str, ...] = (), risks: Sequence[Risk] = ()) -> Step:
+    def next_step(self, preparation: Command | None = None, risks: Sequence[Risk] = ()) -> Step:
         """Advise on all of its messages.
 
         `preparation` is a command that shows why they failed, and `risks` are those of resubmitting them.
         """
         if self.reader:
-            return Step(f"{self.read_by_app} Check that this function is running.", ("doctor",))
+            return Step(f"{self.read_by_app} Check that this function is running.", DOCTOR)
         advice = f"Fix the cause, which is in the app's log. Then send the messages back to {self.source.entity}."
-        arguments = ("dead-letters", "resubmit", "--consumer", self.name, *WHY)
-        otherwise = finding_keys(self.listing) if self.repeats_outputs else TerminalStep(_ONE_BY_ONE, self.listing)
-        step = TerminalStep(advice, arguments, otherwise, preparation=preparation or self.listing, takes_many=True)
+        resubmit = replace(self.listing, action=Action.RESUBMIT)
+        otherwise = finding_keys(self.listing) if self.repeats_outputs else Step(_ONE_BY_ONE, self.listing)
+        step = Step(advice, resubmit, otherwise, preparation=preparation or self.listing, takes_many=True)
         return or_accepting(step, risks)
 
 

@@ -68,7 +68,7 @@ class Result:
 
     @classmethod
     def of(cls, name: str, prediction: Prediction, diff: Sequence[str] = ()) -> "Result":
-        detail = with_arguments(prediction.text, prediction.arguments)
+        detail = with_arguments(prediction.text, prediction.remedy.arguments if prediction.remedy else ())
         remarks = [*prediction.remarks, *(risk.text for risk in prediction.risks)]
         if prediction.risks and prediction.advice is Advice.SKIP:
             remarks = [detail]

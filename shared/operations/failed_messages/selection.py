@@ -133,7 +133,7 @@ def _refuse_poison_queue(services: Services, selection: Selection) -> None:
     queue = poison_queues.named_in(services, selection)
     if queue:
         problem = f"{queue.name} is a poison queue, which only the command line can read and repair."
-        raise InvalidRequest(with_arguments(problem, queue.listing))
+        raise InvalidRequest(with_arguments(problem, queue.listing.arguments))
 
 
 async def _find_by_message_id(
@@ -314,7 +314,7 @@ def _poison_queue_notes(services: Services, consumer: str | None) -> list[str]:
     """Return a note with the command that lists it for each poison queue of this consumer."""
     queues = [queue for queue in poison_queues.by_name(services).values() if queue.source.owner == consumer]
     text = f"The host moves a message on which {consumer} keeps failing to a poison queue."
-    return [with_arguments(text, queue.listing) for queue in queues]
+    return [with_arguments(text, queue.listing.arguments) for queue in queues]
 
 
 def _other_command_note(consumer: str, command: str, *, has_poison_queue: bool) -> str:

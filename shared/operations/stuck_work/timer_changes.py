@@ -11,6 +11,7 @@ from ...idempotency.storage.partition_key import PartitionKey
 from ...transports.timers.changes import retry, skip, skip_steps
 from ..audit.earlier_try import EarlierTry
 from ..audit.trail import Audit, Outcomes
+from ..commands import LIST_TIMERS
 from ..environment.services import Services
 from ..errors import InvalidRequest, Misconfigured, ServiceUnavailable, choices
 from ..risks import Risks
@@ -18,7 +19,7 @@ from ..shown import CHANGED, Shown, is_as_shown
 from ..text import clipped, first_names
 from .timer_calls import calls_of, lift_refusals
 from .timer_plans import Request, TimerChange
-from .timers import LIST, catches_up, names, read, time_text
+from .timers import catches_up, names, read, time_text
 
 _NAMES_SHOWN = 10
 _MAX_SAVES = 5
@@ -40,7 +41,7 @@ async def change(
     planned = await _plan(services, request)
     if not planned.effect:
         problem = _nothing_to_do(request) + await _finished_earlier(services, request)
-        raise InvalidRequest(problem, LIST, advice="See the list.", name=request.name)
+        raise InvalidRequest(problem, LIST_TIMERS.arguments, advice="See the list.", name=request.name)
     if not is_as_shown(planned, shown):
         raise OutdatedPreview(CHANGED, name=request.name)
 
@@ -140,7 +141,9 @@ async def _save(services: Services, planned: TimerChange, outcomes: Outcomes) ->
             planned = await _plan(services, planned.request)
             if planned.record_version != shown:
                 problem = f"{unknown} Its record had a concurrent update, which may be this command's own."
-                raise InvalidRequest(problem, LIST, advice="Look at it before you try again.") from conflict
+                raise InvalidRequest(
+                    problem, LIST_TIMERS.arguments, advice="Look at it before you try again."
+                ) from conflict
         except Misconfigured:
             outcomes.failed.update(subjects)
             raise

@@ -25,6 +25,7 @@ from shared.idempotency import (
     Versions,
 )
 from shared.idempotency.outbox.stored_messages import Unsent
+from shared.operations.commands import Action, Command, Part
 from shared.operations.dev.deliveries import DevDeliveries
 from shared.operations.failed_messages.identification import deliveries_of
 from shared.operations.failed_messages.remedies.content import remedy_for_content, remedy_for_version
@@ -219,7 +220,7 @@ def test_the_advice_to_have_a_message_sent_again_names_the_other_readers():
 )
 def test_the_advice_for_a_key_edits_only_what_the_messages_own_handler_reads(reason, message):
     step = remedy_for_content(beside_another_handler(), reason, message, None)
-    assert step.arguments == ("resubmit", "--body", "FILE")
+    assert step.command == Command(Action.RESUBMIT, edits=(Part.BODY,))
 
 
 @pytest.mark.parametrize("strict", [False, True])
@@ -227,7 +228,7 @@ def test_the_advice_for_a_reused_version_ignores_another_handlers_versions(stric
     declared = beside_another_handler(versions=Versions(ApplicationProperty("Revision"), "seed_id", strict))
 
     step = remedy_for_version(declared, watering(bed_id="b1", job_id="j1", revision=5))
-    assert step.arguments == ("resubmit", "--body", "FILE")
+    assert step.command == Command(Action.RESUBMIT, edits=(Part.BODY,))
 
 
 async def test_a_message_without_its_type_header_is_discarded(hotel):

@@ -49,7 +49,7 @@ def consumer(clock: ManualClock) -> IdempotentConsumer[Any]:
 
 async def advice(consumer: IdempotentConsumer[Any], *deliveries: Any, **given: Any) -> tuple[Advice, str]:
     [prediction] = await predict(consumer, [deliveries], **given)
-    return prediction.advice, with_arguments(prediction.why, prediction.arguments)
+    return prediction.advice, with_arguments(prediction.why, prediction.remedy.arguments if prediction.remedy else ())
 
 
 async def test_the_advice_depends_on_the_marker(consumer, clock) -> None:

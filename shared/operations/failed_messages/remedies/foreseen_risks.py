@@ -8,6 +8,7 @@ from collections.abc import Hashable, Sequence
 from contextlib import suppress
 from dataclasses import replace
 
+from ...commands import Action
 from ...environment.services import Services
 from ...errors import InvalidRequest, ServiceUnavailable
 from ...risks import Risk
@@ -33,17 +34,16 @@ async def with_foreseen_risks(
 
 
 def _resubmits_unchanged(step: Step) -> bool:
-    return step.arguments[1:2] == ("resubmit",) and not step.is_edit
+    return step.action is Action.RESUBMIT and not step.is_edit
 
 
 async def _risks_of(services: Services, source: FailedMessages, message: FailedMessage, step: Step) -> Sequence[Risk]:
-    options = step.arguments[3:]
     dry_run = Resubmission(
         services=services,
         source=source,
         audit=None,
-        beyond_retention="--beyond-retention" in options,
-        to=options[options.index("--to") + 1] if "--to" in options else None,
+        beyond_retention=step.command.beyond_retention,
+        to=step.command.to or None,
     )
     with suppress(InvalidRequest, ServiceUnavailable):  # This is only advice. The command itself names its risks too.
         await dry_run.run([message], lambda _: None)

@@ -17,6 +17,7 @@ from ....idempotency.ordering.backlog import AWAITED, Address, entries_of, lengt
 from ....idempotency.ordering.missing import Entry, label_of
 from ....idempotency.storage.store import read_latest
 from ...audit.trail import Audit
+from ...commands import Action
 from ...environment.renames import caveat_for
 from ...environment.services import Services
 from ...errors import Gaps, InvalidRequest, ServiceUnavailable
@@ -387,7 +388,7 @@ class _SessionRepair:
 
         # Another repair would stop here again. The advice on a missing id or an unknown type says what to change.
         names_change = letter.reason in (Reason.NO_STABLE_KEY, Reason.MALFORMED)
-        if obstacle.refusal and step.arguments[:2] == ("sessions", "repair") and not names_change:
+        if obstacle.refusal and step.action is Action.REPAIR and not names_change:
             step = steps.correcting(name, first, letter)
         return steps.with_correction(self._session, first, letter, step)
 
