@@ -38,10 +38,11 @@ from tests.support.waiting import eventually
 from .test_deployments import Machine, install
 
 PAGE = (ROOT / "docs/recovery.md").read_text()
-RESTORE, COPY_ROLES, SWITCH, FIND_KEYS, FREE_KEYS = re.findall(r"```sh\n(.*?)```", PAGE, re.DOTALL)
+RESTORE, COPY_ROLES, SWITCH, FIND_KEYS, FREE_KEYS, EXPORT, REPLAY_EXPORT = re.findall(
+    r"```sh\n(.*?)```", PAGE, re.DOTALL
+)
 ENTRY = re.search(r'```json\n("Cosmos.*?)```', PAGE, re.DOTALL)[1]
 ORDERS = re.search(r'"orders.jsonl"\n(.*?)```', PAGE, re.DOTALL)[1]
-FIND_MARKERS = re.search(r"```sql\n(.*?)```", PAGE, re.DOTALL)[1]
 REPLAY = re.search(r"idempotent-consumers replay .* --journal .*", PAGE)[0]
 DOCTOR, STATUS = re.findall(r"`(idempotent-consumers \w+)`", PAGE.partition("## Restoring")[2].partition("###")[0])
 STATUS += " --without logs"  # The stand-ins include no Application Insights.
@@ -117,7 +118,7 @@ async def add(cents: int, work: UnitOfWork) -> None:
 @app.on_queue("transfers", container=customers, partition="payer", publishes=[credits])
 async def debit(transfer: dict, work: UnitOfWork) -> None:
     await add(-transfer["cents"], work)
-    work.publish(credits.message(transfer, delay=timedelta(days=1) if transfer.get("tomorrow") else None))
+    work.publish(credits.message(transfer, delay=timedelta(seconds=transfer.get("delay", 0))))
 
 
 @app.on_queue(credits, container=customers, partition="payee")
@@ -129,7 +130,7 @@ async def credit(transfer: dict, work: UnitOfWork) -> None:
 TRANSFERS = {
     "finished": {"payer": "ann", "payee": "bob", "cents": 1},
     "dead-lettered": {"payer": "ann", "payee": "cat", "cents": 20},
-    "delayed": {"payer": "ann", "payee": "dan", "cents": 300, "tomorrow": True},
+    "delayed": {"payer": "ann", "payee": "dan", "cents": 300, "delay": 1},
     "queued": {"payer": "ann", "payee": "eve", "cents": 4000},
     "later": {"payer": "ann", "payee": "fay", "cents": 50000},
 }
@@ -291,15 +292,6 @@ def is_outbox_empty(account):
     return not any("unsent" in document for document in documents(account, "customers"))
 
 
-def found_markers(account, restore_point):
-    """Run the guide's query, with the time that the guide asks for."""
-    since = restore_point - timedelta(hours=1)
-    query = FIND_MARKERS.replace("2027-01-09T07:00:00", f"{since:%Y-%m-%dT%H:%M:%S}")
-    with CosmosClient.from_connection_string(account.connection_string) as client:
-        container = client.get_database_client("shop").get_container_client("customers")
-        return list(container.query_items(query, enable_cross_partition_query=True))
-
-
 def back_up(file, to):
     with closing(sqlite3.connect(file)) as source, closing(sqlite3.connect(to)) as copy:
         source.backup(copy)
@@ -402,20 +394,21 @@ async def test_the_app_the_commands_and_provisioning_use_the_restored_account(sh
 
 
 @pytest.mark.parametrize("app_source", [TRANSFERS_APP], ids=["transfers"])
-async def test_the_apps_own_lost_messages_are_found_and_replayed(shop, tmp_path):
+async def test_the_apps_own_lost_messages_are_exported_and_replayed(shop, tmp_path):
     shop.provision()
     old = await shop.start_services(tmp_path / "old.db")
 
-    # At the restore point, one credit is finished, one is dead-lettered, one is delayed and one is queued.
+    # At the restore point, one credit is finished, one is dead-lettered, and two are queued, one after a delay.
     await shop.start(FROZEN="cat")
-    for id in ("finished", "dead-lettered", "delayed"):
+    for id in ("finished", "dead-lettered"):
         shop.send("transfers", id, TRANSFERS[id])
-    await shop.until_counters("credits", completed=1, dead_letter=1, scheduled=1)
+    await shop.until_counters("credits", completed=1, dead_letter=1)
     await shop.stop()
 
     await shop.start(**{"AzureWebJobs.credit.Disabled": "true"})
-    shop.send("transfers", "queued", TRANSFERS["queued"])
-    await shop.until_counters("credits", active=1)
+    for id in ("delayed", "queued"):
+        shop.send("transfers", id, TRANSFERS[id])
+    await shop.until_counters("credits", active=2)
     await eventually(lambda: is_outbox_empty(old), SECONDS)
     await shop.stop()
 
@@ -423,7 +416,6 @@ async def test_the_apps_own_lost_messages_are_found_and_replayed(shop, tmp_path)
     back_up(tmp_path / "old.db", to=tmp_path / "new.db")
 
     # Afterwards, the app applies those three credits, and one more transfer.
-    await shop.bus.advance_clock(timedelta(days=1).total_seconds())
     await shop.start()
     shop.follow("idempotent-consumers dead-letters resubmit --consumer credits --why Unfrozen.")
     shop.send("transfers", "later", TRANSFERS["later"])
@@ -435,32 +427,19 @@ async def test_the_apps_own_lost_messages_are_found_and_replayed(shop, tmp_path)
     new = await shop.start_account(RESTORED, tmp_path / "new.db")
     shop.switch_account()
     await shop.bus.advance_clock(timedelta(minutes=11).total_seconds())
+    export = re.sub(r"(?<=--since )\S+", f"{restore_point - timedelta(days=1):%Y-%m-%dT%H:%M:%SZ}", EXPORT)
+    shop.follow(export)
+    shop.follow(REPLAY_EXPORT)
+    assert balances(new) == {"ann": -4321, "bob": 1, "cat": 20, "dan": 300, "eve": 4000}
+
     shop.replay("transfers", TRANSFERS)
     await shop.start()
     await shop.until_counters("credits", completed=6)
     await eventually(lambda: is_outbox_empty(new), SECONDS)
-    assert balances(new) == {"ann": -54321, "bob": 1, "fay": 50000}
     assert "Nothing needs attention" in shop.follow(STATUS)
-
-    restored = found_markers(new, restore_point)
-    lost = [row for row in found_markers(old, restore_point) if row not in restored]
-    assert sorted((row["consumer"], row["customerId"]) for row in lost) == [
-        ("credits", "cat"),
-        ("credits", "dan"),
-        ("credits", "eve"),
-    ]
-
-    stored = {document["id"]: document for document in documents(new, "customers")}
-    for row in lost:
-        sent = stored[f"outbox-{row['messageId']}"]
-        history = shop.follow(f"idempotent-consumers explain {sent['key']}")
-        [cause] = [id for id in TRANSFERS if f" {id} " in history]
-        shop.replay(row["consumer"], {row["messageId"]: TRANSFERS[cause]})
     await shop.stop()
 
     assert balances(new) == balances(old)
-    restored = found_markers(new, restore_point)
-    assert [row for row in found_markers(old, restore_point) if row not in restored] == []
 
 
 @pytest.mark.parametrize("app_source", [STEPS_APP], ids=["steps"])

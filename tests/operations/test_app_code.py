@@ -120,6 +120,7 @@ ROWS = [
     Row(refused, "outbox give-up {} --why Test"),
     Row(given_up, "outbox send {} --why Test"),
     Row(given_up, "outbox discard {} --why Test"),
+    Row(processed, "outbox export bookings lost.jsonl --since 2026-01-01T00:00:00Z"),
     reading(discarded, "audit list other"),
     reading(discarded, "audit show {}", lists_partitions=False),
     Row(

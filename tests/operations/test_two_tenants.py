@@ -202,7 +202,7 @@ ROWS = [
 ]
 SELECT_NO_STORED_ITEM = {
     *("init", "dev", "send", "replay", "topology", "doctor", "completion", "console", "status", "documents put"),
-    *("effects list", "effects relist", "sessions list", "outbox list", "timers list"),
+    *("effects list", "effects relist", "sessions list", "outbox list", "outbox export", "timers list"),
     *("GET /", "GET /queued", "GET /effects", "GET /sessions", "GET /outbox", "GET /style.css", "POST /documents"),
 }
 SELECT_BY_TIME = {"effects release"}

@@ -105,6 +105,7 @@ COMMAND_ROWS = [
     (refused, "outbox give-up {} --why Test", "parked", 1, 0),
     (given_up, "outbox send {} --why Test", "queued", 1, 0),
     (given_up, "outbox discard {} --why Test", "discarded", 1, 0),
+    (processed, "outbox export bookings lost.jsonl --since 2026-01-01T00:00:00Z", "Wrote 0 messages", 0, 0),
     # Only an id that the audit trail lacks is looked up in the database.
     (given_up, "audit list other --json", '"actions": []', 0, 0),
     (given_up, "audit show other", "no original of other", 0, 0),
