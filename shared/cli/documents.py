@@ -96,10 +96,11 @@ async def _put(operator: Operator, container: str, file: tuple[str, bytes]) -> N
 
     FILE, or standard input, holds one JSON object or an array of up to 1,000, in at most 4 MiB. Each needs an id and
     the container's partition key field. If one is invalid, none is written. An entity keeps its deduplication marker.
+    The audit trail records each document, and keeps the one that it replaces.
     """
     container = documents.declared_container(operator.services, container)
     name, content = file
-    written = await seeding.put_documents(operator.services, container, content, name)
+    written = await seeding.put_documents(operator.services, container, content, name, warn=operator.out.warn)
     replaced, partitions = sum(each.replaced for each in written), {each.partition for each in written}
     operator.out.line(f"Documents in {container}: {len(written) - replaced:,} created, {replaced:,} replaced.")
     listing = listing_documents(container, partitions.pop() if len(partitions) == 1 else None)

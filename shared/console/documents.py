@@ -12,7 +12,7 @@ from aiohttp import web
 
 from ..idempotency.storage.partition_key import PartitionKey
 from ..operations.database import documents
-from ..operations.database.seeding import place_of, put_documents
+from ..operations.database.seeding import StaleDocument, place_of, put_documents
 from ..operations.environment.services import Services
 from ..operations.errors import Gaps, InvalidRequest, ServiceUnavailable
 from ..operations.shown import version_of
@@ -83,6 +83,7 @@ class DocumentPages:
             "text": documents.as_text(document) if document else None,
             "version": version_of(document),
             "error": "",
+            "is_stale": False,
         }
         return self._render(request, "document.html", {**values, **given}, status)
 
@@ -100,8 +101,11 @@ class DocumentPages:
             given = {"error": cause, "draft": text}
             if not version:
                 return await self._list_page(request, given, status)
+
             current = await documents.read_document(self._services, *self._addressed(request))
-            return self._document_page(request, current, given | {"earlier_version": version}, status)
+            # Only a page that reports the conflict may let the next Save replace the newer document.
+            kept = {"is_stale": True} if isinstance(error, StaleDocument) else {"version": version}
+            return self._document_page(request, current, given | kept, status)
 
         partitions = {each.partition for each in written}
         partition = partitions.pop() if len(partitions) == 1 else ""

@@ -8,6 +8,7 @@ import pytest
 from aiohttp.test_utils import TestClient, TestServer
 
 from shared.console.server import site
+from shared.operations.audit.trail import find_actions
 from shared.operations.database import seeding
 from shared.operations.database.documents import read_document
 from shared.operations.environment.target import Target
@@ -89,6 +90,7 @@ async def test_a_change_between_the_check_and_the_write_is_a_conflict(hotel, cli
 
     assert response.status == 409
     assert (await read_document(hotel.services, "customers", "c1", "total"))["cents"] == 1_000
+    assert [action.outcome for action in await find_actions(hotel.services)] == ["failed"]
 
 
 async def test_a_document_that_was_not_opened_is_not_replaced(hotel, client, operator):
@@ -106,6 +108,43 @@ async def test_invalid_json_returns_to_the_editor_which_can_then_save(hotel, cli
     address, version = editor_of(refused)
     await operator.posts(client, address, version=version, documents='{"id": "total", "customer": "c1", "cents": 7}')
     assert (await read_document(hotel.services, "customers", "c1", "total"))["cents"] == 7
+
+
+@pytest.mark.parametrize("mistake", ['{"id": "total" "customer": "c1"}', '{"id": "total", "customer": "c2"}'])
+async def test_an_editor_that_has_shown_an_error_still_notices_another_change(hotel, client, operator, mistake):
+    address, version = editor_of(await page(client, TOTAL))
+    await hotel.deliver(b'{"customer": "c1", "version": 2}', "later", "customers")
+    address, version = editor_of(
+        await (await operator.posts(client, address, version=version, documents=mistake)).text()
+    )
+
+    response = await operator.posts(client, address, version=version, documents='{"id": "total", "customer": "c1"}')
+
+    assert (response.status, "has changed since" in await response.text()) == (409, True)
+    assert (await read_document(hotel.services, "customers", "c1", "total"))["cents"] == 1_000
+
+
+@pytest.mark.parametrize(("partition", "id"), [("c2", "total"), ("c1", "sum")])
+async def test_the_editor_refuses_another_partition_key_or_id(hotel, client, operator, partition, id):
+    address, version = editor_of(await page(client, TOTAL))
+    moved = json.dumps({"id": id, "customer": partition})
+
+    response = await operator.posts(client, address, version=version, documents=moved)
+
+    assert (response.status, form_text(await response.text())) == (409, moved)
+    assert await read_document(hotel.services, "customers", partition, id) is None
+
+
+async def test_the_audit_trail_keeps_the_document_that_a_save_has_replaced(hotel, client, operator):
+    address, version = editor_of(await page(client, TOTAL))
+    await operator.posts(client, address, version=version, documents='{"id": "total", "customer": "c1", "cents": 7}')
+
+    [action] = await find_actions(hotel.services)
+    assert (action.action, action.subject, action.outcome) == ("put", "customers/c1/total", "succeeded")
+    original = await page(client, link(await page(client, "/audit?id=c1"), "/audit/original"))
+    assert '"cents": 500' in html.unescape(original)
+    assert (await hotel.cli.json("audit", "show", action.subject))["original"]["document"]["cents"] == 500
+    assert "put" in [event["what"] for event in (await hotel.cli.json("explain", "c1"))["events"]]
 
 
 @pytest.mark.parametrize("container", ["customers", "accounts"])

@@ -1,6 +1,7 @@
 """Writes documents to local services, through the unit of work that a handler uses."""
 
-from collections.abc import Iterator, Sequence
+import asyncio
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
 from typing import Any
@@ -14,8 +15,9 @@ from ...idempotency.documents.staging import Documents
 from ...idempotency.storage.partition_key import PartitionKey, field_at
 from ...stores import table_rows
 from ...stores.items import RELAY_LIMITS, Intake, Limits
+from ..audit.trail import NO_REASON, Audit, Subject
 from ..environment.services import Services
-from ..errors import InvalidRequest
+from ..errors import InvalidRequest, ServiceUnavailable
 from ..shown import CHANGED, Shown, version_of
 from .documents import key_of, read_document
 
@@ -32,18 +34,36 @@ class Written:
     replaced: bool
 
 
+@dataclass(frozen=True, slots=True)
+class _Prepared:
+    partition: str
+    document: dict[str, Any]
+    operations: list[Operation]
+    replaces: dict[str, Any] | None
+
+
+class StaleDocument(InvalidRequest):
+    """A document has changed since it was shown, so nothing was written."""
+
+
 def place_of(partition: str, id: str) -> str:
     """Return the key under which `Shown` has a document's version, which is `version_of` its fields."""
     return version_of(partition, id)
 
 
 async def put_documents(
-    services: Services, container: str, content: bytes, name: str = "The input", shown: Shown | None = None
+    services: Services,
+    container: str,
+    content: bytes,
+    name: str = "The input",
+    shown: Shown | None = None,
+    warn: Callable[[str], None] = lambda _: None,
 ) -> list[Written]:
     """Create or replace the documents in `content`, a JSON object or an array of them. Errors call it `name`.
 
     All are checked before the first is written. An entity keeps its marker. Raises `InvalidRequest` for a deployed
-    environment, before any request is sent. With `shown`, only a document that is still as shown is replaced.
+    environment, before any request is sent. With `shown`, only a document that is still as shown is replaced, and
+    if any was shown, no other is written. The audit trail keeps what is replaced. `warn` is that of `Audit`.
     """
     if services.target.is_deployed:
         raise InvalidRequest(
@@ -58,17 +78,47 @@ async def put_documents(
             partition, id = place = _place(document, key)
             if places.setdefault(place, document) is not document:
                 raise ValueError(f"An earlier document has the same partition and the id {id!r}. Remove one of them.")
-            prepared.append((partition, document, await _prepare(services, container, partition, document, shown)))
+            if shown and place_of(partition, id) not in shown:
+                raise ValueError(
+                    f"Its id and its partition key {key} cannot be changed, because the original would stay. "
+                    "Restore them, or add a new document on the page that lists the documents."
+                )
+            prepared.append(await _prepare(services, container, partition, document, shown))
+
+    audit = await Audit.begin(services, NO_REASON)
+    assert audit  # noqa: S101 - only a dry run has none
+    audit.warn = warn
+    return await _write_all(services, container, prepared, shown, audit)
+
+
+async def _write_all(
+    services: Services, container: str, prepared: Sequence[_Prepared], shown: Shown | None, audit: Audit
+) -> list[Written]:
+    subjects = [_subject(container, each) for each in prepared]
     written: list[Written] = []
-    for partition, document, operations in prepared:
-        try:
-            written.append(await _commit(services, container, partition, document, operations, shown))
-        except (CommitConflict, ValueError, Rejection) as error:
-            raise InvalidRequest(
-                f"Wrote {len(written):,} of {len(documents):,} documents. Document {document['id']!r} violates a unique"
-                " key of the container, or a handler is changing it. Correct it, or try again."
-            ) from error
+    async with audit.recording("put", subjects, {"container": container}) as outcomes:
+        outcomes.failed.update(subject.name for subject in subjects)
+        for pending, subject in zip(prepared, subjects, strict=True):
+            try:
+                written.append(await _commit(services, container, pending, shown))
+            except (CommitConflict, ValueError, Rejection) as error:
+                raise InvalidRequest(
+                    f"Wrote {len(written):,} of {len(prepared):,} documents. Document {pending.document['id']!r} "
+                    "violates a unique key of the container, or a handler is changing it. Correct it, or try again."
+                ) from error
+            except (ServiceUnavailable, asyncio.CancelledError):  # It may or may not have been written.
+                outcomes.failed.discard(subject.name)
+                raise
+
+            outcomes.failed.discard(subject.name)
+            outcomes.succeeded.add(subject.name)
     return written
+
+
+def _subject(container: str, prepared: _Prepared) -> Subject:
+    partition, id = prepared.partition, prepared.document["id"]
+    original = {"document": prepared.replaces} if prepared.replaces else None
+    return Subject(f"{container}/{partition}/{id}", None, {partition}, original, [partition])
 
 
 def _parse(content: bytes, name: str) -> Sequence[Any]:
@@ -108,7 +158,7 @@ def _place(document: object, key: PartitionKey) -> tuple[str, str]:
 
 async def _prepare(
     services: Services, container: str, partition: str, document: dict[str, Any], shown: Shown | None
-) -> list[Operation]:
+) -> _Prepared:
     """Return what a handler would commit after `get` and `upsert`. Raises `ValueError` or `Rejection`."""
     store = services.runtime.stores[container]
     declarations = services.runtime.declarations
@@ -118,40 +168,35 @@ async def _prepare(
     work = Documents(store, partition, None)
     async with services.calling(Service.COSMOS):
         stored = await work.get(document["id"])
-    if shown is not None:  # The commit depends on the ETag of the read above, so a later change is noticed too.
-        await _require_as_shown(services, container, partition, document["id"], shown)
+    # The commit depends on the ETag of the read above, so a later change is noticed too.
+    replaces = await read_document(services, container, partition, document["id"]) if stored else None
+    if shown is not None:
+        _require_as_shown(partition, document["id"], replaces, shown)
     work.upsert(document)
     if not all(matches(each, {}) for each in (document, stored) if each):
         raise ValueError("The library tracks a version or a session in a document with this id. Use another id.")
     intake.bodies(partition, work.operations)  # The stored marker counts towards the size.
-    return work.operations
+    return _Prepared(partition, document, work.operations, replaces)
 
 
-async def _require_as_shown(services: Services, container: str, partition: str, id: str, shown: Shown) -> None:
-    current = await read_document(services, container, partition, id)
+def _require_as_shown(partition: str, id: str, current: dict[str, Any] | None, shown: Shown) -> None:
     expected = shown.get(place_of(partition, id))
     name = f"Document {id!r} in partition {partition}"
     if expected is None and current:
         raise InvalidRequest("already exists, so it was left as it is.", advice="Open it to edit it.", name=name)
     if expected is not None and expected != version_of(current):
-        raise InvalidRequest(CHANGED, name=name)
+        raise StaleDocument(CHANGED, name=name)
 
 
-async def _commit(
-    services: Services,
-    container: str,
-    partition: str,
-    document: dict[str, Any],
-    operations: list[Operation],
-    shown: Shown | None,
-) -> Written:
+async def _commit(services: Services, container: str, prepared: _Prepared, shown: Shown | None) -> Written:
+    partition, document = prepared.partition, prepared.document
     attempt = 1
     while True:
         try:
             async with services.calling(Service.COSMOS):
-                await services.runtime.stores[container].commit(partition, operations)
-            return Written(partition, document["id"], replaced=type(operations[0]) is Replace)
+                await services.runtime.stores[container].commit(partition, prepared.operations)
+            return Written(partition, document["id"], replaced=type(prepared.operations[0]) is Replace)
         except CommitConflict:
             if (attempt := attempt + 1) > _ATTEMPTS:
                 raise
-        operations = await _prepare(services, container, partition, document, shown)
+        prepared = await _prepare(services, container, partition, document, shown)
