@@ -111,6 +111,8 @@ async def apply(
                 continue
 
             out.line(f"{subject(item)}: {'would be ' if dry_run else ''}{done}.")
+            if dry_run and item.calls:
+                out.paragraph("  ", item.calls_text)
             if item.consequence or consequence:
                 out.paragraph("  ", item.consequence or consequence)
             items.append(item)
@@ -149,6 +151,8 @@ def show_items(operator: Operator, items: Sequence[Pending]) -> None:
     """Print the state of the items that a question is about."""
     for item in items:
         operator.out.paragraph(f"{subject(item)}: ", f"{item.state}, {age(item.since)} old. {item.description}")
+        if item.calls:
+            operator.out.paragraph("  ", item.calls_text)
 
 
 def _skipped_for_json(item: Pending) -> dict[str, object]:

@@ -6,6 +6,7 @@ from dataclasses import replace
 
 from ..operations.audit.trail import Audit
 from ..operations.environment.services import Services
+from ..operations.failed_messages.grouping import Cause
 from ..operations.risks import Risk
 from ..operations.shown import versions_of
 from ..operations.stuck_work.sessions.repair import Repair
@@ -38,6 +39,9 @@ def repair_plan(services: Services, names: Sequence[str], without: str | None) -
         )
         await repair.run(names, report)
         results.seen |= versions_of(repair.found)
+
+        causes = {session.full_name: Cause.of_item(session) for session in repair.found}
+        results.rows = [replace(row, cause=causes.get(row.name)) for row in results.rows]
 
     title = "Repair" if without is None else f"Repair without {without}"
     return Plan(title, "sessions", run, destructive=without is not None, shows_progress=True)

@@ -8,11 +8,12 @@ from aiohttp import web
 
 from ..operations.audit.trail import Audit
 from ..operations.environment.services import Services
+from ..operations.failed_messages.grouping import Cause
 from ..operations.risks import refusal_of
 from ..operations.shown import CHANGED, versions_of
 from ..operations.stuck_work import timers
 from ..operations.stuck_work.timer_changes import OutdatedPreview, change
-from ..operations.stuck_work.timer_plans import Request, TimerChange
+from ..operations.stuck_work.timer_plans import Item, Request, TimerChange
 from .pages import Page
 from .rendering import Renderer
 from .runs import Plan, Results, Row
@@ -94,6 +95,11 @@ def _report(changed: TimerChange, results: Results, *, is_preview: bool) -> None
 
     row = partial(Row, outcome=outcome, changes=not changed.refused, warnings=[risk.text for risk in changed.risks])
     for item in changed.items:
-        results.rows.append(row(item.name, detail=item.detail, partitions=item.partitions))
+        results.rows.append(row(item.name, detail=item.detail, partitions=item.partitions, cause=_cause_of(item)))
     if changed.effect.released:
         results.rows.append(row(changed.name, detail=changed.release))
+
+
+def _cause_of(item: Item) -> Cause | None:
+    step = item.step
+    return Cause.of_text(timers.cause_text(step), (step.message_id, step.partition)) if step and step.cause else None

@@ -28,6 +28,7 @@ IN_DOUBT = booking("12", fault="Uncertain")
 @pytest.fixture
 async def page(hotel, tmp_path):
     async with serving(hotel.services) as url, browser(tmp_path / "profile") as tab:
+        await tab.emulates(1280)
         await tab.goes_to(url)
         await tab.shows("Throughput")
         yield tab
@@ -50,6 +51,46 @@ async def control(hotel, path, **body):
 
 async def dead_letter_ids(hotel):
     return {each["message_id"] for each in (await hotel.cli.json("dead-letters", "list"))["messages"]}
+
+
+async def enter(page, words, then):
+    await page.tabs_to(words)
+    await page.presses("Enter")
+    await page.shows(then)
+
+
+async def type_into(page, label, text):
+    await page.tabs_to(label)
+    await page.types(text)
+
+
+async def toggle(page, label):
+    await page.tabs_to(label)
+    await page.presses(" ")
+
+
+async def test_with_the_keyboard_alone_a_card_is_charged_again_only_while_the_risk_is_ticked(hotel, page):
+    name = await reject(hotel, booking("3", fault="Unaccounted"))
+    await enter(page, "Dead-lettered", "Resubmit all")
+    await enter(page, name, "Edit and resubmit")
+    await type_into(page, "New message id", "other")
+    await page.presses("Enter")
+    await page.shows("Accept the risk repeated-call")
+    await toggle(page, "Accept the risk")
+    await enter(page, "Preview again", "1 would be resubmitted")
+    await page.shows("these calls are made again: charge")
+
+    await toggle(page, "Accept the risk")
+    await type_into(page, "Reason", "Refunded.")
+    await enter(page, "Confirm", "1 skipped")
+    assert (hotel.counts(), await find_actions(hotel.services)) == ((0, 1), [])
+
+    await toggle(page, "Accept the risk")
+    await enter(page, "Preview again", "1 would be resubmitted")
+    await enter(page, "Confirm", "1 resubmitted")
+    [action] = await find_actions(hotel.services)
+    assert (action.why, action.parameters["accepted_risks"]) == ("Refunded.", ["repeated-call"])
+    assert (action.parameters["new_id"], hotel.counts()) == ("other", (1, 0))
 
 
 async def test_discarding_a_group_leaves_the_group_whose_cause_contains_its_text(hotel, page):
@@ -139,8 +180,10 @@ async def test_the_editor_does_not_erase_a_handlers_change(hotel, page):
     edited = json.dumps(json.loads(await page.reads("documents")) | {"view": "sea"})
 
     await hotel.deliver(booking("8", nights=3), "second")
+    await page.writes("documents", edited.replace(",", ""))
+    await enter(page, "Save", "Expected one JSON object")
     await page.writes("documents", edited)
-    await click(page, "Save", "has changed since")
+    await enter(page, "Save", "has changed since")
 
     assert (await hotel.nights("8"), await page.reads("documents")) == (5, edited)
     await page.shows('"nights": 5')

@@ -96,7 +96,7 @@ async def test_a_step_with_a_call_is_skipped_only_while_its_risk_is_ticked(open_
         await toggle_risk(page)
         await click(page, "Preview again", "Would be given up")
         await toggle_risk(page)
-        await confirm(page, "Refunded.", "A risk is not accepted")
+        await confirm(page, "Refunded.", "The ticked risks differ")
         assert await gym.listed() == [("bob", due)]
 
         await toggle_risk(page)
@@ -144,6 +144,7 @@ async def test_retry_all_covers_the_steps_that_the_app_is_retrying(open_page):
             await page.shows("It is being retried")
             assert await page.until("document.querySelector('.primary').getBoundingClientRect().bottom < innerHeight")
             await click(page, "Retry all", "Would be queued to run: 121 unfinished steps")
+            await page.shows("121 \N{MULTIPLICATION SIGN}")
             await confirm(page, "Fixed.", "Queued to run: 121 unfinished steps")
 
         gym.faults.clear()

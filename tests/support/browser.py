@@ -16,6 +16,12 @@ CHROMIUM = shutil.which("chromium") or shutil.which("google-chrome")
 _TIMEOUT = 60.0
 """Seconds to wait for the browser to start, or for a condition on a page to become true."""
 _POLL = 0.05
+_KEYS = {"Tab": (9, ""), "Enter": (13, "\r"), " ": (32, " ")}
+"""The code of each key, and the text that it types."""
+_MAX_TAB_STOPS = 100
+_FOCUSED = """(control => control.matches(':focus-visible') && (
+    control.labels?.[0]?.textContent ?? control.ariaLabel ?? control.textContent
+))(document.activeElement)"""
 
 
 @dataclass(slots=True)
@@ -67,6 +73,24 @@ class Browser:
         """Wait for the form field with this name, and set its value."""
         field = f"document.querySelector('[name={name}]:not([type=hidden])')"
         await self.until(f"(field => field && (field.value = {text!r}, true))({field})")
+
+    async def presses(self, key: str) -> None:
+        """Press and release Tab, Enter or the space bar."""
+        code, text = _KEYS[key]
+        await self._call("Input.dispatchKeyEvent", type="keyDown", key=key, windowsVirtualKeyCode=code, text=text)
+        await self._call("Input.dispatchKeyEvent", type="keyUp", key=key, windowsVirtualKeyCode=code)
+
+    async def types(self, text: str) -> None:
+        """Type into the field that has the focus."""
+        await self._call("Input.insertText", text=text)
+
+    async def tabs_to(self, words: str) -> None:
+        """Press Tab until the focus is visibly on a control whose label begins with these words."""
+        for _ in range(_MAX_TAB_STOPS):
+            await self.presses("Tab")
+            if (await self._evaluate(_FOCUSED) or "").strip().startswith(words):
+                return
+        raise AssertionError(f"Tab does not reach {words!r}.")
 
     async def _evaluate(self, script: str) -> Any:
         response = await self._call("Runtime.evaluate", expression=script, returnByValue=True)

@@ -3,12 +3,15 @@
 import html
 import re
 from contextlib import asynccontextmanager
+from urllib.parse import urlencode
 
 import pytest
 from aiohttp.test_utils import TestClient, TestServer
 
 from shared.console.auth import Auth
 from shared.console.server import site
+
+from .forms import Page
 
 
 class Console:
@@ -27,11 +30,15 @@ class Console:
         return await self.get(html.unescape(re.search(f'href="([^"]+)">{words}', page)[1]))
 
     async def post(self, path, status=200, **form):
-        origin = {"Origin": str(self.client.make_url("/").origin())}
-        response = await self.client.post(
-            self.auth.root + path, data={"token": self.auth.form_token, **form}, headers=origin
-        )
-        return await self._text(response, status)
+        return await self._post(path, {"token": self.auth.form_token, **form}, status)
+
+    async def submit(self, page, words, status=200, *, at="", **entered):
+        """Fill in the form of a button and press that, as a browser would. `at` is the path of the page."""
+        form, button = Page(page).button(words)
+        path, pairs = form.address_of(button) or at, form.request_of(button, entered)
+        if form.method == "GET":
+            return await self.get(f"{path}?{urlencode(pairs)}", status)
+        return await self._post(path, form.body_of(pairs), status)
 
     async def confirm(self, preview, status=200):
         ticked = re.findall('name="accept" value="([^"]+)"[^>]* checked', preview)
@@ -42,6 +49,10 @@ class Console:
         page = await self.get(path.rpartition("/")[0])
         assert f'action="{path}"' in page
         return await self.confirm(await self.post(path, name=value_of("name", page), **form))
+
+    async def _post(self, path, body, status):
+        origin = {"Origin": str(self.client.make_url("/").origin())}
+        return await self._text(await self.client.post(self.auth.root + path, data=body, headers=origin), status)
 
     async def _text(self, response, status):
         text = await response.text()

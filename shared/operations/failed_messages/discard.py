@@ -16,6 +16,7 @@ from .batches import in_batches, remove_each
 from .causes import is_too_old_to_compare
 from .identification import deliveries_of, terms_of
 from .model import DISCARDED, FailedMessage, FailedMessages, OpenMessage, Selection, snapshot
+from .open_calls import open_calls
 from .other_readers import may_belong_to_others
 from .prediction import RETRY_BUDGET, Advice, Prediction, predict
 from .results import Disposition, Report, Result
@@ -67,7 +68,8 @@ class Discard:
 
     async def _discard(self, batch: Sequence[OpenMessage], report: Report) -> None:
         processed = await self._processed(batch)
-        results = [_discarded(message.failed, processed) for message in batch]
+        calls = await open_calls(self.services, batch)
+        results = [_discarded(message.failed, processed, calls.get(message.failed.name)) for message in batch]
         if not self.audit:
             for result in results:
                 report(result)
@@ -102,8 +104,8 @@ class Discard:
         return {message.name for message in await self.source.find(Selection(names=frozenset(names)))}
 
 
-def _discarded(message: FailedMessage, processed: Collection[str]) -> Result:
-    remarks = []
+def _discarded(message: FailedMessage, processed: Collection[str], calls: str | None) -> Result:
+    remarks = [calls] if calls else []
     if message.name in processed:
         remarks.append("It has already been processed, and discarding does not undo that.")
     elif message.session_entries and not is_too_old_to_compare(message.reason, message.description):

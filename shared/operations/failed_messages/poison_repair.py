@@ -30,6 +30,7 @@ from ..risks import RiskKind, Risks
 from ..text import counted, first_names
 from .edits import Edit, diff
 from .model import DISCARDED, RESUBMITTED, Selection, snapshot
+from .open_calls import open_calls
 from .poison_messages import HIDDEN, Poisoned, PoisonMessages
 from .poison_receiver import PoisonReceiver
 from .results import MAY_HAVE_BEEN_SENT, Disposition, Report, Result
@@ -148,7 +149,9 @@ class PoisonRepair:
 
     async def _planned_result(self, message: Poisoned, *, may_have_been_sent: bool) -> Result:
         if self.discards:
-            return Result(message.name, Disposition.DISCARDED, "The audit trail keeps a copy.")
+            calls = list((await open_calls(self.source.services, [message.opened])).values())
+            detail = " ".join([*calls, "The audit trail keeps a copy."])
+            return Result(message.name, Disposition.DISCARDED, detail, remarks=calls)
         prediction = await self.source.predict(message.opened, self.edit.body, beyond_retention=self.beyond_retention)
         if may_have_been_sent and message.opened.key is None:
             prediction = prediction.with_risk(RiskKind.REPEATED_CALL, _RUNS_TWICE)

@@ -21,6 +21,7 @@ from ...failed_messages.dropped_copies import KEPT, VersionsNote
 from ...failed_messages.identification import deliveries_of, is_ignored, may_be_strict
 from ...failed_messages.lock_errors import NotOpened
 from ...failed_messages.model import RESUBMITTED, FailedMessage, OpenMessage
+from ...failed_messages.open_calls import open_calls
 from ...failed_messages.prediction import Advice, Prediction, predict
 from ...failed_messages.redelivery import Copy, Redelivery
 from ...failed_messages.resubmission import Resubmission
@@ -213,6 +214,8 @@ class SessionLetters:
         opened = (await self._feed.peek(copies)).values()
         batches = {copy.failed.name for copy in opened if len(deliveries_of(self._declared, copy.delivery)) > 1}
         letters = [letter for letter in copies if letter.name not in batches and not letter.keys & still_awaited]
+        for name, calls in (await open_calls(self._services, list(opened))).items():
+            gaps.warn(f"{name}: {calls}")
 
         def report(result: Result) -> None:
             detail = "The audit trail keeps a copy." if result.outcome.removes else result.detail
