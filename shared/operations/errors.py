@@ -38,9 +38,17 @@ class ServiceUnavailable(Exception):
     """A service failed or did not respond. It is safe to run the same command again."""
 
 
-def first_line(error: BaseException) -> str:
-    """The first line of an error's message, without the headers and bodies that the Azure SDKs append."""
-    line = str(error).strip().partition("\n")[0].rstrip(". \r")
+class CannotConnect(Misconfigured):
+    """The settings lack a usable connection to a service."""
+
+
+class Unreachable(ServiceUnavailable):
+    """A service may not be running where the settings expect it."""
+
+
+def first_line(error: BaseException, text: str = "") -> str:
+    """The first line of an error's message or of `text`, without the headers and bodies that the Azure SDKs append."""
+    line = (text or str(error)).strip().partition("\n")[0].rstrip(". \r")
     return re.sub(r"\bsig=[^&\s]+", "sig=REDACTED", line) or type(error).__name__  # the secret in a signed URL
 
 

@@ -23,8 +23,6 @@ CRASH_USES_DELIVERIES = (
     "A crash of the worker can also use up the deliveries of healthy messages, so check the host's log, and allow "
     "at least 100 deliveries."
 )
-OVER_QUOTA = "resource-limit-exceeded"
-"""The AMQP condition with which Service Bus refuses a message for a full queue or topic."""
 PROBABLY_FULL = (
     "The queue or topic is probably full. Dead letters count, including those of every subscription of a topic. "
     "Discard some first, because a resubmission sends its copy before it removes the dead letter."

@@ -15,7 +15,7 @@ from ..idempotency import (
     TransientFailure,
 )
 from .bounded import Fields, bounded_id, bounded_text, quoted
-from .ends import cause_of, text_of
+from .ends import cause_of, explaining, text_of
 
 type OutboxEvent = OutboxStaged | OutboxSent | OutboxParked | OutboxWaiting | RelayRetrying
 
@@ -70,7 +70,7 @@ def sentence(event: OutboxEvent) -> str:
             return f"{event.container}: {what}. {advice}"
         case RelayRetrying():
             where = f"for {_quoted_id(event.destination)}" if event.destination else "to be read or marked"
-            what = f"{event.waiting} messages {where} will be retried: {quoted(_error(event))}"
+            what = f"{event.waiting} messages {where} will be retried: {quoted(bounded_text(_error(event)))}"
             return f"{event.container}: {what}. {_advice(event)}"
 
 
@@ -111,7 +111,7 @@ def fields(event: OutboxEvent) -> Fields:
                 "waiting": event.waiting,
                 "cause": cause_of(event),
                 "refusal": event.refusal.value if event.refusal else None,
-                "error": _error(event),
+                **explaining("error", _error(event)),
             }
 
 
@@ -133,7 +133,7 @@ def _error(event: RelayRetrying) -> str:
     The exception's text is included only if the broker refused the message or the failure is transient. The text of
     other exceptions may contain data from the message body, which must not be logged.
     """
-    return bounded_text(str(event.cause) if event.refusal else text_of(event.cause))
+    return str(event.cause) if event.refusal else text_of(event.cause)
 
 
 def _quoted_id(text: str) -> str:

@@ -3,6 +3,7 @@
 import dis
 import os
 
+from ..descriptions.description import description_of, joined
 from ..errors import HandlerTimeout, LibraryText
 from .code_locations import is_this_library
 from .mistakes import LikelyMistake
@@ -18,7 +19,9 @@ def logs_tracebacks() -> bool:
 def library_text(error: BaseException) -> str:
     """Return the parts of an exception's text and notes that the library wrote."""
     notes = [note for note in getattr(error, "__notes__", ()) if isinstance(note, LibraryText)]
-    return " ".join([str(error), *notes] if _has_library_message(error) else notes)
+    if _has_library_message(error):
+        return joined(description_of(error), *(f" {note}" for note in notes))
+    return " ".join(notes)
 
 
 def has_only_library_text(error: BaseException) -> bool:

@@ -1,6 +1,7 @@
 """Validates the partition key value and entity id that a message supplies. An invalid value rejects the message."""
 
-from ..errors import UNUSABLE_PARTITION, NoStableKey, TooLarge
+from ..descriptions.description import Description
+from ..errors import NoStableKey, TooLarge
 from ..storage.partition_key import PartitionKey
 from ..storage.store import Store
 
@@ -35,7 +36,11 @@ def named_partition(value: object, store: Store) -> str:
         try:
             value = key.text(value)
         except ValueError as error:
-            raise NoStableKey(f"{UNUSABLE_PARTITION} {error}") from None
+            description = Description(
+                f"The message has no usable partition. {error}",
+                for_client="A value that says whom or what the request concerns has the wrong type or form.",
+            )
+            raise NoStableKey(description) from None
 
     partition = named(value, "partition")
     size = len(partition.encode())

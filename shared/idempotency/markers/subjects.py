@@ -5,6 +5,7 @@ The subject is stored beside the fingerprint and not in it, so that markers and 
 
 import hashlib
 
+from ..descriptions.description import Description, joined
 from ..errors import FingerprintMismatch
 from ..handler import Handler
 from ..identity.delivery import Delivery
@@ -35,7 +36,6 @@ def check_subject[M](handler: Handler[M], delivery: Delivery, type_digest: str |
     is_other_subject = marker.subject_digest and subject_digest(delivery) not in (None, marker.subject_digest)
     is_other_type = marker.type_digest and type_digest not in (None, marker.type_digest)
     if (is_other_subject or is_other_type) and handler.compares_subjects:
-        raise FingerprintMismatch(
-            f"Message {marker.message_id} (consumer {marker.consumer}, key {marker.key}) was processed with another "
-            f"subject. Give different messages different ids. {_OPT_OUT}"
-        )
+        key = Description(f" (consumer {marker.consumer}, key {marker.key})", summary="")
+        cause = f" was processed with another subject. Give different messages different ids. {_OPT_OUT}"
+        raise FingerprintMismatch(joined(f"Message {marker.message_id}", key, cause))

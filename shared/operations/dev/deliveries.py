@@ -11,11 +11,12 @@ from typing import Any
 import aiohttp
 
 from ...idempotency import Contended, Destination, DestinationKind, Reason
+from ...idempotency.descriptions.description import Code
+from ...idempotency.descriptions.stored import from_log
 from ...idempotency.effects.declaration import HONOUR_KEYS
 from ...network.http_client import client_session
 from ..environment.settings_file import read_object
 from ..errors import ServiceUnavailable
-from ..failed_messages.causes import cause_of
 
 _CONTROL_SECONDS = 10.0
 _POLL_SECONDS = 0.1
@@ -100,19 +101,20 @@ class Results:
     def add(self, fields: Mapping[str, str]) -> None:
         name = fields["consumer"]
         if fields.get("event") == "DeliveryEnded" and fields["outcome"] not in ("failed", "busy"):
-            detail = ": ".join(cause_of(fields[each]) for each in ("reason", "description") if each in fields)
+            description = from_log(fields.get("description", ""), fields)
+            detail = ": ".join(filter(None, (fields.get("reason"), description.summary)))
             if fields.get("reason") == Reason.UNCERTAIN:
-                detail += self._behind_doubt(name, fields["description"])
+                detail += self._behind_doubt(name, description.code)
             id, attempt_id = fields.get("messageId"), fields.get("attemptId")
             self.ended.append(Result(fields["outcome"], name, detail, id, attempt_id=attempt_id))
         elif "error" in fields and not _hides_cause(fields["error"], self._errors.get(name)):
             self._errors[name] = fields["error"]
 
-    def _behind_doubt(self, consumer: str, description: str) -> str:
+    def _behind_doubt(self, consumer: str, code: Code) -> str:
         """Return the sentences that name the error which left a call in doubt, and how to have such calls retried."""
         error = self._errors.get(consumer)
         cause = f" Last error: {error.rstrip('.')}." if error else ""
-        return f"{cause} {HONOUR_KEYS}" if HONOUR_KEYS in description else cause
+        return f"{cause} {HONOUR_KEYS}" if code is Code.NO_LOOK_UP else cause
 
     def pending(self, consumer: str | None, host: str = "dev") -> Result:
         """`host` is the command that runs the app."""

@@ -27,7 +27,10 @@ FOLDER = Path(".idempotent-consumers/recordings")
 """Holds one file for each waiting command. Its name starts with the command's process id and a hyphen."""
 MAX_BYTES = 256 * 1024 * 1024
 """A recording of this size gets no more records."""
-_LOG_FIELDS = ("event", "consumer", "messageId", "attemptId", "outcome", "reason", "description", "error")
+_LOG_FIELDS = (
+    *("event", "consumer", "messageId", "attemptId", "outcome"),
+    *("reason", "description", "error", "code", "summary"),
+)
 
 
 def observe(app: str, invocation_id: Callable[[], str]) -> None:

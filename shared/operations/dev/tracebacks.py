@@ -32,8 +32,7 @@ class Tracebacks:
         """An earlier attempt's exception is not returned if the message was rejected for another reason."""
         if message.reason not in WITH_EXCEPTION:
             return None
-        keys = (id for _, id in self._texts if f", key {id})" in message.description)
-        ids = (*keys, *sorted(message.aliases), message.message_id)
+        ids = (*sorted(message.keys), *sorted(message.aliases), message.message_id)
         return next(filter(None, (self.of(message.consumer, id) for id in ids)), None)
 
 

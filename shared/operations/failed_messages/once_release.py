@@ -10,7 +10,7 @@ from datetime import UTC, datetime
 from operator import attrgetter
 
 from ...idempotency import Claims
-from ...idempotency.once import crash_time
+from ...idempotency.descriptions.description import Code, code_of
 from ..commands import Action, Command
 from ..groups import group_by
 from ..pending import Pending
@@ -51,4 +51,4 @@ def _has_crashed(item: Pending) -> bool:
     """Whether a crash has stopped the key, and not an exception."""
     marker = item.stored.marker
     stop = marker.claim.refusal if marker and marker.claim else None
-    return stop is not None and crash_time(stop.description) is not None
+    return stop is not None and code_of(stop) is Code.CRASHED_CALL

@@ -15,10 +15,9 @@ from itertools import batched
 from typing import cast
 
 from ...idempotency.clock import Clock
-from ...idempotency.errors import HandlerTimeout
+from ...idempotency.descriptions.description import Code
 from .cursor import Cursor
 from .partitions import Partitions
-from .progress import CRASH
 from .record import Record, State, Step
 from .slots import Result
 
@@ -75,7 +74,7 @@ class Batches:
 
     async def choose(self, record: Record, under_way: Sequence[Step], has_time: Callable[[], bool]) -> Sequence[Step]:
         """Return the next batch, whose steps are in the record. Return none if no step can start now."""
-        if not has_time() or any(step.cause == CRASH for step in under_way):
+        if not has_time() or any(step.description.code is Code.CRASHED for step in under_way):
             return ()
 
         cursor = cast(Cursor, record.head.cursor)
@@ -190,7 +189,7 @@ def _rank(step: Step) -> int:
         return 0
     if step.state is State.CRASHED and step.tries > 1:
         return 3
-    return 2 if step.cause.startswith(HandlerTimeout.__name__) else 1
+    return 2 if step.description.code is Code.TIMED_OUT else 1
 
 
 def _is_skipped(record: Record, partition: str, due: datetime) -> bool:

@@ -5,6 +5,7 @@ from traceback import walk_tb
 from typing import Any, cast
 
 from ...idempotency import IdempotentConsumer, Occurrence, Reason, Rejected, TransientFailure
+from ...idempotency.descriptions.description import Code, Description, joined
 from ...idempotency.diagnostics.code_locations import innermost_own_line
 from ...idempotency.errors import HandlerTimeout
 from .cursor import Cursor
@@ -14,7 +15,10 @@ from .progress import marker_of
 from .record import MAX_CAUSE, Record, State, Step
 from .slots import Result
 
-GONE = "Its partition no longer matches for_each=. Restore the document or the filter and retry it, or skip it."
+GONE = Description(
+    "Its partition no longer matches for_each=. Restore the document or the filter and retry it, or skip it.",
+    Code.PARTITION_GONE,
+)
 _TOO_OLD = "It began longer ago than markers are kept, so it may have been done."
 _OTHER_KIND = "It began before for_each= was added or removed. Undo that change, or skip the step."
 _STEP_PATIENCE = 5.0
@@ -66,13 +70,14 @@ class StepRunner:
             raise_unless_finished(outcome)
             return Result(step, None)
 
-        cause = f"{outcome.reason}: {outcome.description}"
-        self.rejection = self.rejection or OccurrenceRejected(cause)
-        return Result(step, State.FAILING if outcome.reason in _UNFINISHED_CALLS else State.REJECTED, cause[:MAX_CAUSE])
+        cause = joined(f"{outcome.reason}: ", outcome.description)
+        self.rejection = self.rejection or OccurrenceRejected(str(cause))
+        return Result(step, State.FAILING if outcome.reason in _UNFINISHED_CALLS else State.REJECTED, cause)
 
     async def _without_partition(self, record: Record, step: Step) -> Result:
         """List a step that was tried, and those behind it. The handler does not run, as the partition may be erased."""
-        is_owed = step.tries > 1 or any(other.cause == GONE for other in record.steps_in(step.partition))
+        codes = (other.description.code for other in record.steps_in(step.partition))
+        is_owed = step.tries > 1 or Code.PARTITION_GONE in codes
         if not (is_owed and self._catch_up):
             return Result(step, None)
 
@@ -85,7 +90,8 @@ def _failed(step: Step, error: Exception) -> Result:
     """The text of an unexpected exception is left out, because it may quote a document."""
     kind = type(error).__name__
     if isinstance(error, TransientFailure | HandlerTimeout):
-        return Result(step, State.FAILING, f"{kind}: {error}"[:MAX_CAUSE])
+        code = Code.TIMED_OUT if isinstance(error, HandlerTimeout) else Code.OTHER
+        return Result(step, State.FAILING, Description(f"{kind}: {error}", code))
 
     place = innermost_own_line(list(walk_tb(error.__traceback__))) or ""
     return Result(step, State.FAILING, kind, place[-MAX_CAUSE:])

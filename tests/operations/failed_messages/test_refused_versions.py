@@ -7,11 +7,12 @@ from datetime import UTC, datetime, timedelta
 import pytest
 from azure.servicebus import ServiceBusMessage
 
-from shared.idempotency import Create, Delete, Delivery
+from shared.idempotency import Create, Delete, Delivery, Refused
 from shared.idempotency.effects.declaration import unaccounted
+from shared.idempotency.errors import TooOldToCompare
 from shared.idempotency.ordering.versions import FAR_FUTURE, TOO_OLD
 from shared.operations.errors import Gaps
-from shared.operations.failed_messages.causes import ended_as_stale, is_too_old_to_compare
+from shared.operations.failed_messages.causes import ended_as_stale
 from shared.operations.status.report import status
 from tests.support import hotel_sessions
 from tests.support.consumers import changed_consumer
@@ -121,19 +122,7 @@ async def test_a_batch_whose_other_events_are_processed_is_discarded(hotel):
     assert commands_of(await next_step(hotel)) == ["show", "discard"]
 
 
-@pytest.mark.parametrize(
-    "description",
-    [
-        f"Event 1 of 2: {TOO_OLD}\nEvent 2 of 2: The account is frozen.",
-        (f"Event 1 of 99: {TOO_OLD}\n" * 99)[:4095] + ".",
-    ],
-    ids=["another cause", "truncated"],
-)
-def test_a_batch_that_may_have_another_rejected_event_does_not_count_as_too_old(description):
-    assert not is_too_old_to_compare("Refused", description)
-
-
-@pytest.mark.parametrize(("cause", "is_overtaken"), [(TOO_OLD, True), ("The account is frozen.", False)])
+@pytest.mark.parametrize(("cause", "is_overtaken"), [(TooOldToCompare("Too old."), True), (Refused(TOO_OLD), False)])
 def test_a_message_that_became_too_old_after_its_call_counts_as_overtaken(cause, is_overtaken):
     refusal = unaccounted(["charge"], "the message then ended as Refused", cause)
     assert ended_as_stale(refusal.reason, refusal.description) is is_overtaken

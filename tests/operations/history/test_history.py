@@ -10,6 +10,7 @@ import pytest
 from azure.servicebus import ServiceBusMessage
 
 from shared.idempotency import Create, Effect, Refused, Replace
+from shared.idempotency.descriptions.old_texts import old_rejection
 from shared.idempotency.effects.declaration import other_request
 from shared.idempotency.outbox.stored_messages import Unsent
 from shared.operations.failed_messages.causes import cause_of
@@ -255,7 +256,7 @@ async def test_the_cause_of_an_unaccounted_call_keeps_the_handlers_text_and_drop
     ids=["uncertain", "unaccounted", "another request", "unstorable"],
 )
 def test_the_advice_that_version_0_13_0_stored_is_dropped_from_a_cause(cause, advice):
-    assert cause_of(cause + advice) == cause
+    assert cause_of(old_rejection("Failed", cause + advice)) == cause
 
 
 def test_the_advice_for_another_request_is_dropped_from_a_cause():
