@@ -46,7 +46,7 @@ async def test_the_latest_traceback_is_read_under_dev_and_nowhere_else(tmp_path)
     )
     found = await read_tracebacks(Target("local dev", {}, path=settings))
     assert found.of_rejected(message) == "new"
-    assert found.of_rejected(replace(message, message_id=None, description="X (consumer orders, key abc)")) == "new"
+    assert found.of_rejected(replace(message, message_id=None, keys=frozenset({"abc"}))) == "new"
     for changes in ({"reason": "Refused"}, {"consumer": "refunds"}, {"message_id": "m-2"}):
         assert found.of_rejected(replace(message, **changes)) is None
     assert (await read_tracebacks(Target("azd environment prod", {}, path=settings))).of_rejected(message) is None
