@@ -1,11 +1,14 @@
-"""A repair peeks at each dead letter a bounded number of times, however the sessions' messages are interleaved."""
+"""A repair reads each dead letter and list entry a bounded number of times, however many sessions are blocked."""
 
 from itertools import product
+from unittest.mock import patch
 
 import pytest
 from azure.servicebus import ServiceBusMessage
 from azure.servicebus.aio import ServiceBusReceiver
 
+from shared.operations.message_ids import NamedMessages
+from shared.operations.stuck_work.sessions import blocked
 from tests.support.hotel import booking
 from tests.support.hotel_sessions import fix, working
 
@@ -54,3 +57,14 @@ async def test_interleaved_letters_are_not_read_again_for_each_letter(hotel, pag
 async def test_dense_letters_are_read_with_one_request_for_each_session(hotel, pages):
     assert await preview_repair(hotel, product(ROOMS, STEPS)) == [len(STEPS)] * len(ROOMS)
     assert [size for size in pages if size] == [LETTERS, *[len(STEPS)] * len(ROOMS)]
+
+
+async def test_a_message_id_is_not_compared_with_the_entries_of_other_sessions(hotel):
+    for room in ROOMS:
+        await hotel.deliver(booking(room, fault="Refused"), f"first-{room}", "stays", session_id=room)
+
+    with patch.object(NamedMessages, "fits", autospec=True, side_effect=NamedMessages.fits) as fits:
+        found = await blocked.by_names(hotel.services, [f"first-{room}" for room in ROOMS])
+
+    assert [session.partition for session in found] == ROOMS
+    assert fits.call_count <= len(ROOMS)
