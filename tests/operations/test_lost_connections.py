@@ -7,9 +7,11 @@ The connections are real ones, of the real SDKs.
 # ruff: noqa: F811
 
 import asyncio
+import json
 import re
 from contextlib import aclosing, asynccontextmanager
 from dataclasses import replace
+from unittest.mock import patch
 
 import pytest
 from azure.servicebus import ServiceBusMessage
@@ -24,10 +26,15 @@ from shared.operations.stuck_work import effects
 from tests.support.console import console, console_for, value_of  # noqa: F401
 from tests.support.cut_connections import over_network
 from tests.support.hotel import booking
+from tests.support.hotel_jobs import ALL_WASHING, crash_and_copy
 from tests.support.hotel_sessions import block, fix, working
+from tests.support.replay_entries import dated
 from tests.support.terminal import WHY
 from tests.support.waiting import eventually
 
+from . import registry_app
+from .conftest import hotel_for
+from .failed_messages.test_poison_queues import shop  # noqa: F401
 from .failed_messages.test_reopened_events import post
 from .stuck_work.gym import opened_gym
 from .stuck_work.test_outbox_backlog import park, queued
@@ -171,6 +178,31 @@ async def test_an_event_that_is_parked_again_is_not_finished(hotel):
     assert report["counts"] == {}
 
 
+async def test_a_second_resubmission_of_parked_events_applies_each_once(hotel):
+    names = [await hotel.park(booking("1"), id) for id in "abc"]
+    async with cuttable(hotel, "CosmosConnection") as network:
+        network.cut_at(b'"operationType":"Create"', 2, part_of_response=0)
+        first = await hotel.cli.json("parked", "resubmit", *names, *WHY, code=3)
+        network.restore()
+
+        second = await hotel.cli.json("parked", "resubmit", *names, *WHY)
+
+    assert_plain(first["error"])
+    assert (second["counts"], await hotel.nights("1")) == ({"already processed": 2, "resubmitted": 1}, 3)
+
+
+async def test_a_second_discard_of_poison_messages_reports_the_one_whose_response_was_lost(shop):
+    [name] = shop.poison("a")
+    async with cuttable(shop, "Queues") as network:
+        network.cut_at(b"DELETE ", 1, part_of_response=0)
+        assert_plain((await shop.cli.json("dead-letters", "discard", name, *WHY, code=3))["error"])
+        network.restore()
+
+        second = await shop.cli.json("dead-letters", "discard", name, *WHY)
+
+    assert (second["counts"], shop.length()) == ({FINISHED: 1}, 0)
+
+
 @pytest.mark.parametrize("part_of_response", [0.3, 0.98], ids=["in the headers", "at the end"])
 async def test_a_cut_connection_to_storage_leaves_parked_events_for_a_second_try(hotel, part_of_response):
     names = [await hotel.park(booking(id), id) for id in "abc"]
@@ -245,22 +277,72 @@ async def test_the_consoles_second_try_lifts_the_refusals_that_are_left(hotel):
     assert (f"2 {FINISHED}" in page, "2 allowed to run again" in page) == (True, True)
 
 
-async def test_a_second_repair_removes_the_letters_of_a_session_that_the_first_opened(hotel, monkeypatch):
+async def test_a_second_release_names_the_key_that_the_first_freed(azurite, tmp_path):
+    command = ("effects", "release", *ALL_WASHING.split(), *WHY)
+    async with hotel_for(f"{registry_app.__name__}:app", azurite, tmp_path) as hotel:
+        for id in ("sheets", "towels"):
+            await crash_and_copy(hotel, registry_app.app, registry_app.wash, id)
+        stopped = {item.name for item in await effects.find(hotel.services)}
+        async with cuttable(hotel, "CosmosConnection") as network:
+            network.cut_at(b'"operationType":"Delete","id":"marker-', 1, part_of_response=0)
+            assert_plain((await hotel.cli.json(*command, code=3))["error"])
+            network.restore()
+            [freed] = stopped - {item.name for item in await effects.find(hotel.services)}
+
+            second = await hotel.cli.json(*command)
+
+    assert f"has finished 1: {freed}." in second["notes"][0]
+    assert {freed, second["name"]} == stopped
+
+
+async def test_a_second_replay_counts_what_the_first_applied_as_duplicates(hotel, tmp_path):
+    entries = [dated({"messageId": f"m{room}", "body": {"room": room}}) for room in "123"]
+    (file := tmp_path / "bookings.jsonl").write_text("\n".join(map(json.dumps, entries)))
+    async with cuttable(hotel, "CosmosConnection") as network:
+        network.cut_at(b'"operationType":"Create"', 2, part_of_response=0)
+        first = await hotel.cli.json("replay", "bookings", file, *WHY, code=3)
+        network.restore()
+        applied = sum([await hotel.nights(room) for room in "123"])
+
+        second = await hotel.cli.json("replay", "bookings", file, *WHY)
+
+    assert_plain(first["error"])
+    assert (applied > 0, second["duplicates"], second["processed"]) == (True, applied, 3 - applied)
+
+
+@asynccontextmanager
+async def repair_cut_before_removal(hotel, network):
+    """Block a session and let the app run. The network goes down when a repair begins to remove the dead letters."""
     await block(hotel, 3, "stays")
     await fix(hotel)
+    loop, receive = asyncio.get_running_loop(), ServiceBusReceiver.receive_messages
+
+    async def cutting(receiver, *arguments, **options):
+        if receiver.session is None:
+            loop.call_soon_threadsafe(network.cut)
+        return await receive(receiver, *arguments, **options)
+
+    with patch.object(ServiceBusReceiver, "receive_messages", cutting):
+        async with working(hotel, "stays"):
+            yield
+    network.restore()
+
+
+async def test_the_consoles_second_repair_says_that_the_session_is_already_open(hotel):
+    async with cuttable(hotel, "ServiceBusConnection") as network, console_with_settings_of_cli(hotel) as console:
+        async with repair_cut_before_removal(hotel, network):
+            stopped = await result_of(console, await console.post("/sessions/repair", name="stays:1"))
+
+        page = await result_of(console, stopped)
+
+    assert_plain(stopped)
+    assert ("1 already open" in page, hotel.counts("stays")) == (True, (0, 0))
+
+
+async def test_a_second_repair_removes_the_letters_of_a_session_that_the_first_opened(hotel):
     async with cuttable(hotel, "ServiceBusConnection") as network:
-        loop, receive = asyncio.get_running_loop(), ServiceBusReceiver.receive_messages
-
-        async def cutting(receiver, *arguments, **options):
-            if receiver.session is None:  # The command removes the dead letters last.
-                loop.call_soon_threadsafe(network.cut)
-            return await receive(receiver, *arguments, **options)
-
-        with monkeypatch.context() as patches:
-            patches.setattr(ServiceBusReceiver, "receive_messages", cutting)
-            async with working(hotel, "stays"):
-                first = await hotel.cli.json("sessions", "repair", "stays:1", *WHY, code=3)
-        network.restore()
+        async with repair_cut_before_removal(hotel, network):
+            first = await hotel.cli.json("sessions", "repair", "stays:1", *WHY, code=3)
 
         second = await hotel.cli("sessions", "repair", "stays:1", *WHY)
 
@@ -280,6 +362,24 @@ async def test_a_second_skip_names_the_step_whose_response_was_lost(azurite, tmp
         second = await gym.cli.json(*command, code=2)
 
     assert f"An earlier try has already changed: billing/{time}/ann." in second["error"]
+
+
+async def test_the_consoles_second_skip_names_the_step_whose_response_was_lost(azurite, tmp_path):
+    async with (
+        opened_gym(azurite, tmp_path, ann="refused") as gym,
+        cuttable(gym, "CosmosConnection") as network,
+        console_with_settings_of_cli(gym) as console,
+    ):
+        [time] = await gym.days(1)
+        preview = await console.post("/timers/skip", name="billing", partition="ann", time=time)
+        network.cut_at(COMMIT, 1, part_of_response=0)
+        stopped = await console.confirm(preview, 503)
+        network.restore()
+
+        page = await console.confirm(stopped, 409)
+
+    assert_plain(stopped)
+    assert f"An earlier try has already changed: billing/{time}/ann." in page
 
 
 async def test_a_bug_that_the_sdk_wraps_is_no_outage(hotel):
