@@ -1,4 +1,4 @@
-"""Decides when a settled event or an operator's original may be purged.
+"""Decides when a settled event, an operator's original or a cause in the audit trail may be purged.
 
 Several apps can share a storage account, and each of them purges all of its tables. So a copy stores the retention of
 its own app. It stores a period and not a time, because a release that does not know the column keeps it when it reopens
@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from datetime import timedelta
 
 RETENTION_DAYS = "RetentionDays"
-"""The column that says for how many days after its last write a settled event or an original is kept."""
+"""The column that says for how many days a settled event, an original or an audit row's causes are kept."""
 _DAYS_WITHOUT_OWNER = 400
 
 

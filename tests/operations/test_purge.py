@@ -3,11 +3,13 @@
 import base64
 import random
 from contextlib import aclosing
+from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 from itertools import count
+from unittest.mock import AsyncMock
 
 import pytest
-from azure.core.exceptions import ServiceResponseError
+from azure.core.exceptions import HttpResponseError, ServiceResponseError
 from azure.data.tables import TableClient
 from azure.data.tables.aio import TableClient as AsyncTableClient
 from azure.storage.blob import ContainerClient
@@ -16,10 +18,13 @@ from shared.app import IdempotentApp, Runtime
 from shared.app.wiring.purging import purge_copies
 from shared.idempotency import TransientFailure
 from shared.operations.audit import originals
+from shared.operations.audit.trail import Audit, Failure, Subject, find_actions
+from shared.operations.stuck_work import outbox
 from shared.parking.reading import ParkedRows, name_of
 from shared.parking.retention import RETENTION_DAYS
-from shared.parking.storage_account import API_VERSION, CONTAINER, ORIGINALS_TABLE, TABLE
+from shared.parking.storage_account import ACTIONS_TABLE, API_VERSION, CONTAINER, ORIGINALS_TABLE, TABLE
 from tests.support.hotel import booking
+from tests.support.hotel_states import given_up
 from tests.support.terminal import WHY, Terminal
 
 MAIL = "erase.me@example.org"
@@ -66,7 +71,7 @@ async def purge_as(app, hotel, days_later):
 
 
 async def discarded(hotel, body, id, consumer="portal", cli=None):
-    name = await hotel.park(body, id, consumer)
+    name = await hotel.park(body, id, consumer, f"Nobody has the address {MAIL}.")
     await (cli or hotel.cli).json("parked", "discard", name, *WHY)
     return name
 
@@ -85,7 +90,7 @@ def left(azurite):
 
 def forget_retentions(azurite):
     """Leave the rows as version 0.15.0 stores them."""
-    for name in (TABLE, ORIGINALS_TABLE):
+    for name in (TABLE, ORIGINALS_TABLE, ACTIONS_TABLE):
         with TableClient.from_connection_string(azurite, name) as table:
             for row in list(table.list_entities()):
                 row.pop(RETENTION_DAYS, None)
@@ -136,7 +141,7 @@ async def test_an_interrupted_purge_leaves_nothing_unreadable_and_the_next_one_f
     for method in ("update_entity", "upsert_entity"):
         monkeypatch.setattr(AsyncTableClient, method, failing_every_other(getattr(AsyncTableClient, method)))
 
-    for _ in range(3):
+    for _ in range(4):
         with pytest.raises(TransientFailure):
             await purge(hotel)
         for command in (("parked", "show", name, "--body"), ("audit", "show", name)):
@@ -145,6 +150,7 @@ async def test_an_interrupted_purge_leaves_nothing_unreadable_and_the_next_one_f
 
     await purge(hotel)
     assert [row["Data"] for row in rows_of(azurite, ORIGINALS_TABLE)] == [b""] * 2
+    assert MAIL not in str(rows_of(azurite, ACTIONS_TABLE))
     assert list(blobs.list_blobs()) == []
 
 
@@ -157,6 +163,7 @@ async def test_an_event_that_is_reopened_during_the_purge_keeps_its_body(hotel, 
         del row["State"]
         with TableClient.from_connection_string(azurite, TABLE) as table:
             table.update_entity(row, "replace")
+        monkeypatch.setattr(AsyncTableClient, "update_entity", update)
         return await update(*arguments, **options)
 
     monkeypatch.setattr(AsyncTableClient, "update_entity", reopen_first)
@@ -175,6 +182,36 @@ async def test_a_blob_without_a_row_is_deleted_only_when_it_is_old(hotel, blobs)
 
     await purge(hotel)
     assert list(blobs.list_blobs()) == []
+
+
+@pytest.mark.parametrize("name", ["notes.txt", "backups/notes.txt", "backups/2027/01/notes.txt"])
+async def test_a_blob_that_the_library_has_not_written_stays(hotel, blobs, name):
+    blobs.create_container()
+    blobs.upload_blob(name, b"An operator's notes")
+
+    await purge(hotel)
+
+    assert list(blobs.list_blob_names()) == [name]
+
+
+async def test_a_waiting_event_keeps_exactly_the_blobs_that_its_row_names(hotel, blobs):
+    await hotel.park(LARGE, "waiting", properties={"note": "x" * 40_000})
+    body, message = blobs.list_blob_names()
+    blobs.upload_blob(message.replace(".json", "-1767225600.json"), b"{}")  # As an event of an earlier hub leaves it.
+
+    await purge(hotel)
+
+    assert list(blobs.list_blob_names()) == [body, message]
+
+
+async def test_a_blob_stays_if_its_row_cannot_be_read(hotel, blobs, monkeypatch):
+    await hotel.park(LARGE, "waiting")
+    monkeypatch.setattr(AsyncTableClient, "get_entity", AsyncMock(side_effect=HttpResponseError("Access is denied.")))
+
+    with pytest.raises(TransientFailure):
+        await purge(hotel)
+
+    assert len(list(blobs.list_blobs())) == 1
 
 
 async def test_an_app_leaves_a_neighbours_copies_until_their_own_retention_ends(hotel, banks_cli, azurite, blobs):
@@ -266,3 +303,88 @@ async def test_an_older_copy_without_a_known_consumer_is_purged_after_400_days_o
 
     await purge(hotel, days_later=401)
     assert left(azurite) == (0, 0)
+
+
+async def causes(hotel):
+    return {action.message_id: action.failure.cause for action in await find_actions(hotel.services) if action.failure}
+
+
+async def with_cause(hotel):
+    return {id for id, cause in (await causes(hotel)).items() if cause}
+
+
+async def test_only_the_cause_of_each_failure_in_the_audit_trail_is_purged(hotel):
+    failure = Failure("dead-lettered", "bookings", f"Refused: {MAIL}", datetime(2026, 1, 5, tzinfo=UTC))
+    subjects = [Subject("q:1", "a", failure=failure), Subject("q:2", "b"), Subject("q:3", "c", failure=failure)]
+    async with Audit(hotel.services, "ann", "An outage.").recording("Resubmitted", subjects) as outcomes:
+        outcomes.failed.add("q:3")
+    async with Audit(hotel.services, "ann", "A test.").recording("Sent", [Subject("bookings", "d")]):
+        pass
+    recorded = await find_actions(hotel.services)
+
+    await purge_as(bank, hotel, days_later=27)
+    assert await find_actions(hotel.services) == recorded
+
+    await purge_as(bank, hotel, days_later=29)
+    purged = replace(failure, cause="")
+    assert await find_actions(hotel.services) == [replace(each, failure=each.failure and purged) for each in recorded]
+    assert "the cause has been purged" in (await hotel.cli("explain", "a")).out
+
+
+async def test_no_table_has_the_description_of_a_purged_event_and_a_second_purge_writes_nothing(hotel, azurite):
+    def etags():
+        return [row.metadata["etag"] for name in (TABLE, ACTIONS_TABLE) for row in rows_of(azurite, name)]
+
+    await discarded(hotel, SMALL, "small")
+    await hotel.park(SMALL, "waiting", description="It still needs an operator.")
+    assert await with_cause(hotel) == {"small"}
+
+    await purge(hotel)
+    written = etags()
+    await purge(hotel, days_later=501)
+
+    assert MAIL not in str(rows_of(azurite, ACTIONS_TABLE))
+    assert {row["MessageId"]: row["Description"] for row in rows_of(azurite, TABLE)} == {
+        "small": "",
+        "waiting": "It still needs an operator.",
+    }
+    assert etags() == written
+
+
+async def test_a_neighbours_cause_stays_until_its_own_retention_ends(hotel, banks_cli):
+    await discarded(hotel, SMALL, "by the bank", "moves", banks_cli)
+    await discarded(hotel, SMALL, "by the hotel", "moves")
+
+    await purge(hotel, days_later=199)
+    assert await with_cause(hotel) == {"by the bank", "by the hotel"}
+
+    await purge(hotel, days_later=201)
+    assert await with_cause(hotel) == {"by the hotel"}
+
+    await purge_as(bank, hotel, days_later=201)
+    assert await with_cause(hotel) == set()
+
+
+async def test_the_cause_of_an_outbox_message_has_the_retention_of_the_app_that_recorded_it(hotel, monkeypatch):
+    monkeypatch.setattr(outbox, "_LATE_AFTER", timedelta(minutes=-1))
+    await given_up(hotel)
+    assert len(await with_cause(hotel)) == 1
+
+    await purge_as(bank, hotel, days_later=29)
+
+    assert await with_cause(hotel) == set()
+
+
+async def test_an_older_cause_is_purged_by_the_app_that_has_its_consumer_or_after_400_days(hotel, azurite):
+    await discarded(hotel, SMALL, "own")
+    await discarded(hotel, SMALL, "another app's", "moves")
+    refusal = Failure("refused", "portal", "The queue is named like a consumer.", datetime.now(UTC))
+    async with Audit(hotel.services, "ann", "A test.").recording("discard", [Subject("x", "outbox", failure=refusal)]):
+        pass
+    forget_retentions(azurite)
+
+    await purge(hotel, days_later=399)
+    assert await with_cause(hotel) == {"another app's", "outbox"}
+
+    await purge(hotel, days_later=401)
+    assert await with_cause(hotel) == set()

@@ -50,14 +50,15 @@ def _places(action: Action) -> set[tuple[str, str]]:
 def _event(failure: Failure, action: Action, repair_began: datetime) -> Event:
     """Service Bus does not record when it dead-letters a message, so that event goes just before its repair."""
     is_time_known = failure.kind != "dead-lettered"
+    cause = failure.cause or "the cause has been purged"
     return Event(
         failure.since if is_time_known else repair_began - timedelta.resolution,
         failure.owner,
         failure.kind,
-        f"{action.subject}, message {action.message_id}, {failure.cause}",
+        f"{action.subject}, message {action.message_id}, {cause}",
         action.message_id,
         failed=True,
-        summary=f"{failure.cause} ({action.subject})",
+        summary=f"{cause} ({action.subject})",
         time_known=is_time_known,
         partition=listed(action.partitions),
     )
