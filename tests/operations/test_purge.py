@@ -17,6 +17,7 @@ from azure.storage.blob import ContainerClient
 from shared.app import IdempotentApp, Runtime
 from shared.app.wiring.purging import purge_copies
 from shared.idempotency import TransientFailure
+from shared.idempotency.descriptions.description import Description
 from shared.operations.audit import originals
 from shared.operations.audit.trail import Audit, Failure, Subject, find_actions
 from shared.operations.stuck_work import outbox
@@ -71,7 +72,8 @@ async def purge_as(app, hotel, days_later):
 
 
 async def discarded(hotel, body, id, consumer="portal", cli=None):
-    name = await hotel.park(body, id, consumer, f"Nobody has the address {MAIL}.")
+    description = Description(f"Nobody has the address {MAIL}.", summary=f"Unknown address {MAIL}.")
+    name = await hotel.park(body, id, consumer, description)
     await (cli or hotel.cli).json("parked", "discard", name, *WHY)
     return name
 
