@@ -1,16 +1,22 @@
 """Failures are told apart by their stored codes, however they are worded, and those of 0.15.0 by their old texts."""
 
 import json
+import logging
+import os
 import subprocess
 import sys
 from functools import cache
+from types import SimpleNamespace
 
 import pytest
 
-from shared.idempotency.descriptions.description import Code, described
+from shared.idempotency.descriptions.description import Code
 from shared.idempotency.descriptions.stored import from_log
 from shared.idempotency.markers.claims import Claim
+from shared.operations.dev.deliveries import Results
+from shared.operations.dev.recorder import _Recorder
 from shared.operations.failed_messages import causes
+from shared.operations.failed_messages.grouping import cause_key
 from shared.parking.rows import description_in
 from shared.transports.dead_letter_text import from_dead_letter
 from shared.transports.timers.record import Step
@@ -91,9 +97,10 @@ def test_each_rejection_gets_its_own_treatment(writer, read):
 
 @WRITERS
 @pytest.mark.parametrize("read", [dead_letters, parked_events])
-def test_messages_that_fail_for_one_bug_have_one_fault_whatever_their_retries(writer, read):
-    rejections = read(writer)
-    assert {described(rejections[case][1]).fault for case in ("bug", "same-bug")} == {"KeyError"}
+def test_messages_that_fail_for_one_bug_are_one_group_whatever_their_retries(writer, read):
+    rejections = (read(writer)[case] for case in ("bug", "same-bug"))
+    messages = [SimpleNamespace(reason=reason, description=description) for reason, description in rejections]
+    assert set(map(cause_key, messages)) == {("Failed", "KeyError")}
 
 
 @WRITERS
@@ -135,6 +142,19 @@ def test_commands_leave_out_the_hashes_and_advice_that_0_15_has_stored():
         "id reused-id was already used for other content."
     }
     assert [text for _, text in shown if "`effects" in text or "key " in text or "resubmit" in text] == []
+
+
+def test_send_shortens_a_reworded_rejection_that_the_worker_has_recorded(tmp_path):
+    recording = tmp_path / f"{os.getpid()}-send"
+    recording.touch()
+    ended = {"event": "DeliveryEnded", "consumer": "notes", "outcome": "rejected", "reason": "FingerprintMismatch"}
+    _Recorder(tmp_path, str).emit(logging.makeLogRecord(ended | written_by(REWORDED)["log"]["rejected reused-id"]))
+
+    results = Results()
+    results.add(json.loads(recording.read_text())["fields"])
+    assert [comparable(result.detail) for result in results.ended] == [
+        "fingerprintmismatch: id reused-id was already used for other content."
+    ]
 
 
 def test_http_clients_are_spared_the_same_advice_after_a_rewording():
