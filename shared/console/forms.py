@@ -1,20 +1,35 @@
 """Parses the console's forms: the filters of a message list, and an operator's edits to a failed message."""
 
+import asyncio
+import base64
 import hashlib
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from dataclasses import dataclass
-from typing import Self
+from typing import TYPE_CHECKING, Self, cast
 
-from ..operations.environment.services import Services
-from ..operations.errors import Gaps, InvalidRequest
+from aiohttp import web
+
+from ..operations.errors import InvalidRequest
 from ..operations.failed_messages.edits import Edit
-from ..operations.failed_messages.model import FailedMessage, FailedMessages, Selection
-from ..operations.failed_messages.selection import find_selected
+from ..operations.failed_messages.model import Selection
+from ..operations.times import parse_age
+
+if TYPE_CHECKING:
+    from multidict import MultiDict
 
 MAX_BODY = 2**20
 """The largest body, in bytes, that a page shows in full and allows to be edited."""
-_CHOICES = {
+_FILTERS = {
+    "consumer": "consumer",
+    "reason": "reason",
+    "message_id": "message id",
+    "text": "cause",
+    "older_than": "older than",
+    "younger_than": "younger than",
+}
+"""The label of each field that selects the messages for an action."""
+_EDITS = {
     "new_id": "new message id",
     "partition_key": "partition key",
     "subject": "subject",
@@ -26,9 +41,30 @@ _CHOICES = {
 """The label of each field with which a resubmission can be changed. A preview shows the body as a diff."""
 
 
+async def posted(request: web.Request) -> "MultiDict[str]":
+    """Read a form. A chosen file becomes the field `encoded_body`, which a later page can send again as text."""
+    fields = (await request.post()).copy()
+    chosen = fields.pop("file", None)
+    if isinstance(chosen, web.FileField):
+        content = await asyncio.to_thread(_content_of, chosen)
+        fields["encoded_body"] = base64.urlsafe_b64encode(content).decode()
+
+    if not all(isinstance(value, str) for value in fields.values()):
+        raise InvalidRequest("Only the field `file` takes a file.")
+    return cast("MultiDict[str]", fields)
+
+
+def _content_of(chosen: web.FileField) -> bytes:
+    chosen.file.seek(0)
+    content = chosen.file.read(MAX_BODY + 1)
+    if len(content) > MAX_BODY:
+        raise InvalidRequest(f"The file is larger than {MAX_BODY // 2**20} MiB. Pass it to `resubmit --body` instead.")
+    return content
+
+
 def filters_of(values: Mapping[str, object]) -> dict[str, str]:
     """Read the message filters from a query string or form. An empty filter matches every message."""
-    return {name: str(values.get(name, "")).strip() for name in ("consumer", "reason", "message_id", "text")}
+    return {name: str(values.get(name, "")).strip() for name in (*_FILTERS, "settled")}
 
 
 def page_number(query: Mapping[str, str]) -> int:
@@ -37,21 +73,23 @@ def page_number(query: Mapping[str, str]) -> int:
     return max(int(asked), 1) if re.fullmatch(r"[0-9]{1,6}", asked) else 1
 
 
-async def matching(
-    services: Services, source: FailedMessages, filters: Mapping[str, str], gaps: Gaps
-) -> Sequence[FailedMessage]:
-    """Find the messages that match the filters. The list page and its actions for all select the same ones."""
-    return await find_selected(services, source, selection_of(filters), gaps, partial=True)
-
-
 def selection_of(filters: Mapping[str, str]) -> Selection:
-    consumer, reason, message_id = (filters[name] or None for name in ("consumer", "reason", "message_id"))
-    return Selection(consumer=consumer, reason=reason, message_id=message_id, cause=filters["text"] or None)
+    """Raises `InvalidRequest` for an invalid age."""
+    return Selection(
+        consumer=filters["consumer"] or None,
+        reason=filters["reason"] or None,
+        message_id=filters["message_id"] or None,
+        cause=filters["text"] or None,
+        older_than=parse_age(filters["older_than"]) if filters["older_than"] else None,
+        younger_than=parse_age(filters["younger_than"]) if filters["younger_than"] else None,
+        settled=bool(filters["settled"]),
+    )
 
 
-def choices_of(form: Mapping[str, str]) -> dict[str, str]:
-    """Return the fields of a resubmission that the operator has filled in, by their labels."""
-    return {label: form[name].strip() for name, label in _CHOICES.items() if form.get(name, "").strip()}
+def choices_of(form: Mapping[str, str], *, with_edits: bool) -> dict[str, str]:
+    """Return the filled-in fields that apply to an action on messages, by their labels."""
+    labels = (_FILTERS if "listed" in form else {}) | (_EDITS if with_edits else {})
+    return {label: form[name].strip() for name, label in labels.items() if form.get(name, "").strip()}
 
 
 def edit_of(form: Mapping[str, object]) -> Edit:
@@ -98,10 +136,18 @@ class EditableBody:
 
 
 def _edited_body(form: Mapping[str, object]) -> bytes | None:
-    """Return the body that the operator entered, or None if the form has no body or its text is unchanged."""
-    if "body" not in form or _digest(text := str(form["body"])) == form.get("digest"):
-        return None
-    return _lines(text).encode()
+    """Return the body that the operator has typed or chosen, or None if it is unchanged."""
+    text = str(form.get("body", ""))
+    is_typed = "body" in form and _digest(text) != form.get("digest")
+    if "encoded_body" not in form:
+        return _lines(text).encode() if is_typed else None
+
+    if is_typed:
+        raise InvalidRequest("The body was edited, and a file was chosen too. Keep only one of them.")
+    try:
+        return base64.urlsafe_b64decode(str(form["encoded_body"]))
+    except ValueError:
+        raise InvalidRequest("The chosen file did not arrive intact. Choose it again.") from None
 
 
 def _digest(text: str) -> str:

@@ -1,13 +1,16 @@
 """Defines the console buttons that act on unfinished external calls, blocked sessions and unsent outbox messages."""
 
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
 from ..operations.audit.trail import Audit
 from ..operations.environment.services import Services
+from ..operations.errors import InvalidRequest
+from ..operations.failed_messages import once_keys, once_release
 from ..operations.pending import Change, Pending
 from ..operations.stuck_work import effects, outbox, sessions
 from ..operations.stuck_work.sessions import steps as session_steps
+from ..operations.stuck_work.timers import parse_time
 
 
 @dataclass(frozen=True, slots=True)
@@ -83,9 +86,32 @@ def offered(section: str, item: Pending) -> dict[str, Operation]:
     return operations
 
 
-def resolution(form: Mapping[str, object]) -> Operation:
+def is_selectable(section: str, item: Pending) -> bool:
+    """Whether a button for several items can work for this one."""
+    return "outbox/send" in offered(section, item) if section == "outbox" else not item.is_retried
+
+
+def operation_for(path: str, form: Mapping[str, str]) -> Operation | None:
+    if path == "effects/resolve":
+        return _resolution(form)
+    if path == "effects/release":
+        not_done = _resolution({"effect": form.get("function", ""), "answer": "not-done"})
+        return replace(not_done, title="Release", destructive=True)
+    return OPERATIONS.get(path)
+
+
+async def releasable_names(services: Services, form: Mapping[str, str]) -> list[str]:
+    """Name the keys that `effects release` selects for the form's function and time."""
+    function, time = form.get("function", ""), parse_time(form.get("time", ""))
+    keys = once_release.stopped_by(await once_keys.find(services), function, time)
+    if not keys:
+        raise InvalidRequest(once_release.none_stopped(function))
+    return [key.name for key in keys]
+
+
+def _resolution(form: Mapping[str, str]) -> Operation:
     """Build the operation that records whether an external call happened, from the operator's form."""
-    effect, text, correct = str(form.get("effect", "")), str(form.get("result", "")), bool(form.get("correct"))
+    effect, text, correct = form.get("effect", "").strip(), form.get("result", ""), bool(form.get("correct"))
     is_done = form.get("answer") != "not-done"
 
     async def resolve(services: Services, name: str, audit: Audit | None) -> Pending:

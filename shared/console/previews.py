@@ -20,7 +20,7 @@ class Preview:
     names: Sequence[str] = ()
     """The selected messages, so that confirming does not affect any that fail after the preview."""
     matched: int = 0
-    """How many messages were selected, if `names` has only a part of them."""
+    """How many items were selected, if `names` has only a part of them."""
     accepted: Sequence[str] = ()
     """The kinds of risk whose checkboxes the operator has ticked."""
     shown: Mapping[str, str] = field(default_factory=dict)
@@ -32,6 +32,11 @@ class Preview:
     finished: Sequence[str] = ()
     """The items that are no longer among `names`, because an interrupted try has changed them."""
     was_interrupted: bool = False
+
+    @property
+    def part(self) -> str:
+        """The end of the title of an action that covers only some of the selected items."""
+        return f" the first {len(self.names):,} of {self.matched:,}" if self.matched else ""
 
 
 class Previews:

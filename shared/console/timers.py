@@ -69,7 +69,7 @@ def timer_plan(services: Services, action: str, form: Mapping[str, str]) -> Plan
         raise web.HTTPNotFound
 
     def time_in(field: str) -> datetime | None:
-        return timers.parse_time(form[field]) if field in form else None
+        return timers.parse_time(form[field]) if form.get(field) else None
 
     async def run(audit: Audit | None, results: Results) -> None:
         until = time_in("until") if action == "skip" else None

@@ -155,7 +155,6 @@ class Command(Options):
     """The section that lists the failed messages which it concerns: `dead-letters` or `parked`."""
     operand: str = ""
     """What follows the names: the call to resolve, or the time up to which keys are released."""
-    is_for_poison_queue: bool = False
     always_ends_options: bool = False
     """Whether `--` precedes the names even if none of them looks like an option."""
 

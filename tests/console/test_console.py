@@ -210,7 +210,7 @@ async def test_a_long_list_is_paged_and_the_links_keep_the_filter(hotel, operato
     monkeypatch.setattr(ParkedEvents, "find", many)
     monkeypatch.setattr(ParkedEvents, "identified", identified)
     first = await (await client.get("/parked?reason=Refused")).text()
-    assert (first.count('type="checkbox"'), "Page 1 of 100" in first) == (100, True)
+    assert (first.count('type="checkbox" name="name"'), "Page 1 of 100" in first) == (100, True)
     assert 'href="/parked?page=2&amp;reason=Refused"' in first
     assert "Page 100 of 100" in await (await client.get("/parked?page=9999")).text()
     assert "Page 1 of 100" in await (await client.get("/parked?page=-1")).text()

@@ -93,6 +93,21 @@ async def test_with_the_keyboard_alone_a_card_is_charged_again_only_while_the_ri
     assert (action.parameters["new_id"], hotel.counts()) == ("other", (1, 0))
 
 
+async def test_with_the_keyboard_alone_only_the_ticked_calls_are_resolved(hotel, page):
+    for id in ("first", "second", "third"):
+        await reject(hotel, IN_DOUBT, id)
+    await enter(page, "Effects", "Idempotency key")
+    for id in ("first", "third"):
+        await toggle(page, f"Select {id}")
+    await enter(page, "Resolve selected as not done", "2 would be resolved as not done")
+
+    await type_into(page, "Reason", "No charge.")
+    await page.presses("Enter")
+    await page.shows("2 resolved as not done")
+
+    assert [action.message_id for action in await find_actions(hotel.services)] == ["first", "third"]
+
+
 async def test_discarding_a_group_leaves_the_group_whose_cause_contains_its_text(hotel, page):
     for id in ("short-1", "short-2"):
         await reject(hotel, booking("4", nights="many"), id)

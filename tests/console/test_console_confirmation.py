@@ -13,6 +13,7 @@ from tests.support.console import console  # noqa: F401
 from tests.support.forms import Page
 from tests.support.hotel import booking
 from tests.support.hotel_failures import reject
+from tests.support.hotel_states import ROOM, SESSION, work
 
 CHARGED = booking("3", fault="Unaccounted")
 IN_DOUBT = booking("4", fault="Uncertain")
@@ -79,7 +80,7 @@ async def test_a_call_that_is_opened_after_the_preview_of_a_discard_gets_a_new_o
     await hotel.deliver(IN_DOUBT, "m")
 
     again = await console.submit(preview, "Confirm", 409, why="Obsolete.")
-    assert ("stay open: charge" in again, hotel.counts()) == (True, (0, 1))
+    assert ("stay open: charge" in again.partition(">Confirm<")[0], hotel.counts()) == (True, (0, 1))
 
     await console.submit(again, "Confirm")
     assert ([action.why for action in await find_actions(hotel.services)], hotel.counts()) == (["Obsolete."], (0, 0))
@@ -97,6 +98,16 @@ async def test_the_preview_of_a_discard_names_each_open_call(hotel, console, mon
     rows = re.findall('<tr><td class="id">(bookings:\\d+)(.*)</tr>', preview)
     assert [name for name, row in rows if "stay open: charge" in row] == names
     assert [result["name"] for result in results if "stay open: charge" in result["detail"]] == names
+
+
+async def test_the_preview_of_giving_up_a_sessions_first_message_names_its_call(hotel, console):
+    async with hotel.services.service_bus().get_queue_sender("stays") as sender:
+        await sender.send_messages(ServiceBusMessage(booking(ROOM, fault="Uncertain"), message_id="m", session_id=ROOM))
+    await work(hotel, 1)
+
+    preview = await console.post("/sessions/repair", name=SESSION, without="m")
+
+    assert "stay open: charge" in preview
 
 
 async def test_the_preview_of_a_close_names_the_call(hotel, console):

@@ -78,7 +78,7 @@ async def test_a_call_that_is_resolved_as_not_done_stays_on_its_card_and_can_be_
 
     card = await console.get("/effects")
     assert "makes the call again" in card
-    assert re.findall('<button name="answer" value="([^"]+)"', card) == ["done"]
+    assert re.findall('<button name="answer" value="([^"]+)"', card.partition("</section>")[0]) == ["done"]
     [item] = (await hotel.cli.json("effects", "list", code=1))["items"]
     assert [(call["effect"], call["state"]) for call in item["calls"]] == [("charge", "not-done")]
 

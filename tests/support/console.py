@@ -56,7 +56,7 @@ class Console:
 
     async def _text(self, response, status):
         text = await response.text()
-        assert (response.status, "Target: the test (" in text) == (status, True), text
+        assert (response.status, "Target: the test" in text) == (status, True), text
         assert not re.findall(f'(?:href|action)="(?!{self.auth.root}/|#)[^"]*"', text)
         return text.replace(self.auth.root, "")
 

@@ -27,6 +27,10 @@ def stopped_by(stopped: Sequence[Pending], function: str, time: datetime) -> lis
     return [item for item in filter(_has_crashed, stopped) if item.owner == function and item.since <= time]
 
 
+def none_stopped(function: str) -> str:
+    return f"{function} has no key that a crash had stopped by that time."
+
+
 def with_release(stopped: Sequence[Pending], now: datetime) -> list[Pending]:
     """Add the command to the advice for each key that it frees, if it frees several.
 

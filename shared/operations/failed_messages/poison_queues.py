@@ -39,7 +39,7 @@ class PoisonQueue:
 
     @property
     def listing(self) -> Command:
-        return Command(Action.LIST_MESSAGES, (), "dead-letters", filters=Filters(self.name), is_for_poison_queue=True)
+        return Command(Action.LIST_MESSAGES, (), "dead-letters", filters=Filters(self.name))
 
     @property
     def read_by_app(self) -> str:

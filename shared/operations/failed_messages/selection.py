@@ -53,13 +53,11 @@ async def find_selected(
     `partial` is for a command that only reads. It accepts the start of a key and an id that several messages have, and
     records a queue that cannot be read in `gaps`. Otherwise, a name that was not found is recorded there as an error.
     """
-    if isinstance(source, PoisonMessages):
-        return await source.find(selection, gaps)
-    if isinstance(source, DeadLetters):
-        _refuse_poison_queue(services, selection)
     if selection.cause and selection.cause.startswith(EXACT):
         candidates = await find_selected(services, source, replace(selection, cause=None), gaps, partial=partial)
         return await with_exact_cause(source, candidates, selection.cause, gaps)
+    if isinstance(source, PoisonMessages):
+        return await source.find(selection, gaps)
     if selection.message_id:
         return await _find_by_message_id(services, source, selection, selection.message_id, gaps, partial=partial)
 
@@ -127,13 +125,6 @@ def as_shown(messages: Sequence[FailedMessage], shown: Shown | None, report: Rep
         elif shown and message.place in shown:
             report(Result(message.name, Disposition.UNAVAILABLE, f"It {CHANGED}"))
     return unchanged
-
-
-def _refuse_poison_queue(services: Services, selection: Selection) -> None:
-    queue = poison_queues.named_in(services, selection)
-    if queue:
-        problem = f"{queue.name} is a poison queue, which only the command line can read and repair."
-        raise InvalidRequest(with_arguments(problem, queue.listing.arguments))
 
 
 async def _find_by_message_id(

@@ -15,13 +15,11 @@ from itertools import count
 
 import azure.functions as func
 import pytest
-from aiohttp.test_utils import TestClient, TestServer
 from azure.core.exceptions import ClientAuthenticationError, HttpResponseError, ServiceResponseError
 from azure.core.pipeline.transport import AioHttpTransport
 from azure.data.tables.aio import TableServiceClient
 from azure.storage.queue import QueueServiceClient
 
-from shared.console.server import site
 from shared.operations.audit.trail import Audit, find_actions
 from shared.operations.environment.services import Services
 from shared.operations.environment.target import Target
@@ -31,7 +29,7 @@ from shared.operations.failed_messages.model import Selection
 from shared.operations.failed_messages.poison_messages import PoisonMessages
 from shared.operations.failed_messages.poison_repair import PoisonRepair
 from shared.parking.storage_account import API_VERSION
-from tests.console.test_console import Operator
+from tests.support.console import console_for
 from tests.support.terminal import WHY, Terminal, with_reason
 
 ACCEPT_DUPLICATE = ("--accept-risk", "duplicate")
@@ -607,17 +605,43 @@ async def test_messages_that_another_command_hides_are_counted_and_need_attentio
     assert (await shop.cli.json("dead-letters", "discard", name, *WHY, code=1))["counts"] == {"unavailable": 1}
 
 
-async def test_the_console_shows_the_command_and_changes_nothing(shop):
-    shop.poison(1)
-    operator = Operator()
-    async with TestClient(TestServer(site(shop.services, operator.auth))) as client:
-        await operator.sign_in(client)
-        overview = await (await client.get("/")).text()
-        assert "dead-letters resubmit --consumer labels-poison" in overview
-        assert "Resubmit…" not in overview
-        for answer in (
-            await client.get("/dead-letters", params={"consumer": POISON}),
-            await operator.posts(client, "/dead-letters/resubmit", consumer=POISON, listed="yes"),
-        ):
-            assert "only the command line" in await answer.text()
+async def test_the_console_resubmits_only_the_messages_of_its_preview(shop):
+    shop.poison(1, 2)
+    async with console_for(shop.services) as console:
+        preview = await console.submit(await console.get("/"), "Resubmit…")
+        shop.poison(3)
+        await console.submit(preview, "Confirm", why="Fixed.")
+
+    assert shop.texts("labels") == sorted(shop.text(label(id)) for id in (1, 2))
     assert shop.length() == 1
+
+
+async def test_the_console_says_that_it_covers_only_the_first_messages(shop):
+    shop.poison(*range(33))
+    async with console_for(shop.services) as console:
+        preview = await console.submit(await console.get(f"/dead-letters?consumer={POISON}"), "Discard all 32")
+        assert "Only the first 32 of the 33 messages" in preview
+        await console.submit(preview, "Confirm", why="Obsolete.")
+
+    assert (shop.length(), shop.length("labels")) == (1, 0)
+
+
+async def test_the_console_replaces_the_body_of_a_poison_message(shop):
+    [name] = shop.poison(1)
+    async with console_for(shop.services) as console:
+        editor = await console.get(f"/dead-letters/one?name={name}&body=yes")
+        preview = await console.submit(editor, "Resubmit…", body=label(2).decode())
+        await console.submit(preview, "Confirm", why="Corrected.")
+
+    assert (shop.texts("labels"), shop.length()) == ([shop.text(label(2))], 0)
+
+
+async def test_the_console_needs_a_tick_for_the_risk_of_a_poison_message(shop):
+    shop.poison(1, queue="ids-poison")
+    async with console_for(shop.services) as console:
+        skipped = await console.submit(await console.get("/dead-letters?consumer=ids-poison"), "Resubmit all")
+        assert ">Confirm<" not in skipped
+        accepted = await console.submit(skipped, "Preview again", accept=["duplicate"])
+        await console.submit(accepted, "Confirm", why="It has not run.")
+
+    assert (shop.length("ids-poison"), shop.length("ids")) == (0, 1)
