@@ -66,15 +66,15 @@ class Hotel:
         async with self.services.service_bus().get_queue_receiver(queue, **options) as receiver:
             return await receiver.peek_messages(100, sequence_number=1)
 
-    async def park(self, body: bytes, id: str, consumer: str = "portal", description: str = "No.", **fields) -> str:
+    async def park(
+        self, body: bytes, id: str, consumer: str = "portal", description: str = "No.", reason=Reason.REFUSED, **fields
+    ) -> str:
         """Store a webhook event in the table of rejected events, and return the name that CLI commands use for it."""
         delivery = Delivery(source="/portal", message_id=id, body=body, meaning=("booked", ""), **fields)
         position = Position(hub="http/portal", partition="webhook", sequence_number=0)
         before = await ParkedEvents(self.services).find(Selection())
         await self.services.runtime.parking.park(
-            ParkedEvent(
-                consumer=consumer, position=position, delivery=delivery, reason=Reason.REFUSED, description=description
-            )
+            ParkedEvent(consumer=consumer, position=position, delivery=delivery, reason=reason, description=description)
         )
         [parked] = set(await ParkedEvents(self.services).find(Selection())) - set(before)
         return parked.name
