@@ -8,6 +8,7 @@ from .azure_monitor import Workspace
 from .recording import MINUTE, START
 
 FAILED = {"event": "FunctionFailed", "outcome": "failed", "error": "Denied"}
+CODED = {"code": "OverQuota", "summary": "Full"}
 RECORDS = [
     FAILED | {"consumer": "scans", "part": "partition 0"},
     FAILED | {"consumer": "scans", "part": "partition 1"},
@@ -16,7 +17,7 @@ RECORDS = [
     {"event": "DeliveryEnded", "outcome": "rejected", "consumer": "portal"},
     {"event": "DeliveryEnded", "outcome": "failed", "consumer": "portal", "messageId": "m", "error": "KeyError"},
     FAILED | {"container": "orders"},
-    {"event": "RelayRetrying", "container": "orders", "destination": "news", "error": "Busy"},
+    {"event": "RelayRetrying", "container": "orders", "destination": "news", "error": "Busy", **CODED},
     FAILED | {"function": "sweep_outbox"},
 ]
 EXPECTED = {
@@ -41,10 +42,13 @@ def test_the_query_finds_the_failures_that_have_not_ended():
 
     found = Workspace(rows).query(query, len(RECORDS))
     assert {(row["consumer"], row["messageId"], row["event"], row["error"]) for row in found} == EXPECTED
+    assert {(row["code"], row["summary"]) for row in found} == {("", ""), ("OverQuota", "Full")}
 
 
 def test_the_local_monitor_finds_the_same():
     failures = Failures()
     for minute, fields in enumerate(RECORDS):
         failures.add(Line(log=True, members={"time": (START + minute * MINUTE).isoformat(), "fields": fields}))
-    assert {tuple(row[:4]) for row in failures.rows(SINCE, **LISTS)} == EXPECTED
+    rows = failures.rows(SINCE, **LISTS)
+    assert {tuple(row[:4]) for row in rows} == EXPECTED
+    assert {tuple(row[5:7]) for row in rows} == {("", ""), ("OverQuota", "Full")}
