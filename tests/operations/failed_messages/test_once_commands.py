@@ -35,7 +35,7 @@ from shared.operations.environment.target import Target
 from shared.parking.rows import MAX_BODY_BYTES
 from shared.parking.storage_account import API_VERSION, CONTAINER, TABLE
 from tests.support.http_requests import upload
-from tests.support.terminal import WHY, Terminal, with_reason
+from tests.support.terminal import WHY, Terminal, choices, with_reason
 
 TOPOLOGY = {
     "database": "shop",
@@ -362,6 +362,15 @@ async def test_two_equal_messages_without_an_id_are_both_kept_and_can_be_correct
     (file := tmp_path / "body.json").write_text('{"id": "a"}')
     assert (await shop.cli("parked", "resubmit", name, "--body", file, *WHY)).code == 0
     assert await shop.queued("mail") == [{"id": "a"}]
+
+
+async def test_a_message_without_an_id_is_dropped_with_the_last_printed_command(shop):
+    await shop.deliver("mail", cents=5)
+    [group] = (await shop.cli.json("status", code=1))["groups"]
+
+    await shop.cli.json(*with_reason(choices(group["next_step"])[-1]["arguments"]))
+
+    assert ((await shop.cli.json("parked", "list"))["messages"], await shop.queued("mail")) == ([], [])
 
 
 async def test_an_item_of_a_batch_stays_parked_until_it_is_discarded(shop):
