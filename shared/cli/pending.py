@@ -16,7 +16,7 @@ from ..operations.failed_messages.once_keys import FINISHED, SEND_AGAIN
 from ..operations.pending import Change, Finished, InvalidNames, Pending, change_each
 from ..operations.risks import accepting, kinds_of, refusal_with_options
 from ..operations.shown import Shown, versions_of
-from ..operations.status.report import PENDING, with_next_steps
+from ..operations.status.report import LISTS, with_next_steps
 from ..operations.steps import Step
 from ..operations.stuck_work.sessions import BlockedSession
 from ..operations.text import age, public_fields
@@ -33,7 +33,7 @@ def list_command(group: str, if_none: str, summary: str = "List the items that n
     @operator_command
     async def command(operator: Operator, limit: int | None) -> ExitCode:
         gaps, out, listed = Gaps(), operator.out, []
-        items = await PENDING[group](operator.services)
+        items = await LISTS[group](operator.services)
         count = len(limited(operator, items, limit, gaps))
         for item in await with_next_steps(operator.services, items, gaps, count):
             out.line(f"{item.full_name}: {item.state}, {age(item.since)} old")

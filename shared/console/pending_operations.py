@@ -76,14 +76,11 @@ def offered(section: str, item: Pending) -> dict[str, Operation]:
     """Return the operations that can work for an item."""
     if item.is_retried or effects.unresolved(item):
         return {}
-    operations = {
+    return {
         path: operation
         for path, operation in OPERATIONS.items()
         if path.startswith(f"{section}/") and (not operation.states or item.state in operation.states)
     }
-    if item.state == outbox.PARKED and outbox.is_never_sendable(item.stored):
-        del operations["outbox/send"]
-    return operations
 
 
 def is_selectable(section: str, item: Pending) -> bool:

@@ -4,18 +4,26 @@
 # ruff: noqa: F811
 
 import html
+import logging
 import re
+from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 
 import aiohttp
 import pytest
 from pydantic import BaseModel
 
+from local.monitor import Monitor
 from shared.app import IdempotentApp, Topology
 from shared.idempotency import Delete, Replace, UnitOfWork, WhenRefused
+from shared.operations.environment.services import Services
+from shared.operations.environment.target import Target
 from shared.operations.stuck_work import outbox
-from tests.support.console import console  # noqa: F401
+from shared.relay.sender import SendingRefused
+from tests.operations.status.test_live import World
+from tests.support.console import console, console_for  # noqa: F401
 from tests.support.relaying import unsent_in
+from tests.support.terminal import choices, with_reason
 
 APP = f"{__name__}:app"
 app = IdempotentApp(database="post", topology=Topology())
@@ -83,7 +91,7 @@ async def test_a_refused_message_is_listed_at_once_and_those_behind_it_name_it(h
     assert sorted(message.subject for message in await hotel.queued("ledger")) == ["Other partition", "Second"]
 
 
-async def test_a_message_that_is_too_large_shows_its_subject_and_body_and_cannot_be_sent(hotel, console):
+async def test_a_message_that_is_too_large_shows_its_subject_and_on_request_its_body(hotel, console):
     await refuse(hotel, "mail", TOO_LARGE)
     for subject in ("Invoice", "Reminder"):
         await publish(hotel, f"in-{subject}", sender="ann", to="mail", subject=subject)
@@ -91,12 +99,63 @@ async def test_a_message_that_is_too_large_shows_its_subject_and_body_and_cannot
 
     page = await console.get("/outbox")
     assert re.findall(r"Subject</dt><dd>(\w+)", page) == ["Invoice", "Reminder"]
-    assert ("/outbox/send" in page, "in private" in page) == (False, False)
+    assert "in private" not in page
 
     opened = await console.follow(page, "Show body")
     assert re.findall(r"&lt;(\w+)&gt; in private", opened) == ["Invoice"]
     link = html.unescape(re.search('href="([^"]+)">Download', opened)[1])
     assert b"<Invoice> in private" in await (await console.client.get(console.auth.root + link)).read()
+
+
+@pytest.mark.parametrize("in_console", [False, True])
+@pytest.mark.parametrize("condition", ["amqp:not-allowed", TOO_LARGE])
+@pytest.mark.parametrize("destination", DESTINATIONS)
+async def test_send_is_offered_after_a_refusal_and_after_giving_up(hotel, console, destination, condition, in_console):
+    await refuse(hotel, destination, condition)
+    await publish(hotel, "in-1", sender="ann", to=destination)
+    await relay(hotel)
+    if destination == "ledger":
+        await console.press("/outbox/give-up")
+    await refuse(hotel, destination, None)
+
+    if in_console:
+        await console.press("/outbox/send")
+    else:
+        [group] = (await hotel.cli.json("status", code=1))["groups"]
+        _, sending, _ = choices(group["next_step"])
+        await hotel.cli.json(*with_reason(sending["arguments"]))
+    await relay(hotel)
+
+    assert (len(await hotel.queued(destination)), await outbox.find(hotel.services)) == (1, [])
+
+
+async def test_a_message_that_is_denied_access_is_listed_at_once(hotel, console, tmp_path, caplog):
+    await refuse(hotel, "mail", "amqp:unauthorized-access")
+    denied = await publish(hotel, "in-1", sender="ann", to="mail")
+    events = []
+    listening = replace(hotel.services.runtime.relays["senders"], hook=events.append)
+    with pytest.raises(SendingRefused):
+        await listening.relay([denied], patience=0)
+    await publish(hotel, "in-2", sender="bob", to="ledger")
+
+    async with Monitor.serving(directory=tmp_path) as monitor:
+        caplog.set_level(logging.INFO, "idempotency")
+        await World(caplog=caplog, monitor=monitor, logged_at=datetime.now(UTC)).log(*events)
+        hotel.cli.settings["APPLICATIONINSIGHTS_CONNECTION_STRING"] = monitor.connection_string
+
+        [item] = (await hotel.cli.json("outbox", "list", code=1))["items"]
+        assert (item["name"], "NotAllowed" in item["description"]) == (denied.message.message_id, True)
+        assert (await hotel.cli("outbox", "show", item["name"])).code == 0
+
+        services = Services.of(app, Target("the test", hotel.cli.settings))
+        async with console_for(services) as with_logs:
+            page = await with_logs.get("/outbox")
+        await services.close()
+        assert (item["name"] in page, "NotAllowed" in page) == (True, True)
+
+        await refuse(hotel, "mail", None)
+        await relay(hotel)
+        assert (await hotel.cli.json("outbox", "list"))["items"] == []
 
 
 async def test_the_history_shows_the_refusal_and_the_discard_by_either_id(hotel, console):

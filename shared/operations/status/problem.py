@@ -19,7 +19,7 @@ class Problem:
     description: str
     next_step: Step
     message_id: str = ""
-    other_ids: Sequence[str] = ()
-    """The other messages that are failing for the same cause."""
+    members: Sequence[str] = ()
+    """The key of each failing message, or its id if no key is known. With `identity=`, only keys match its claim."""
     command: str = LIVE
     """The name of the command that lists the affected items."""

@@ -36,7 +36,8 @@ def sendable(services: Services, items: Iterable[Pending]) -> tuple[list[Pending
 
 
 def skipped_note(skipped: Counter[str]) -> str:
-    counts = ", ".join(f"{count:,} {reason}" for reason, count in sorted(skipped.items()))
+    labels = {outbox.REFUSED_FOR_CONTENT: "refused for their content"}
+    counts = ", ".join(f"{count:,} {labels.get(reason, reason)}" for reason, count in sorted(skipped.items()))
     return f"These parked messages were skipped: {counts}. `outbox list` shows the next step for each."
 
 

@@ -30,7 +30,7 @@ from shared.operations.failed_messages.poison_messages import PoisonMessages
 from shared.operations.failed_messages.poison_repair import PoisonRepair
 from shared.parking.storage_account import API_VERSION
 from tests.support.console import console_for
-from tests.support.terminal import WHY, Terminal, with_reason
+from tests.support.terminal import WHY, Terminal, choices, with_reason
 
 ACCEPT_DUPLICATE = ("--accept-risk", "duplicate")
 APP = """
@@ -349,6 +349,31 @@ async def test_a_body_that_is_binary_or_cannot_be_checked_here_can_be_sent(shop,
     (body := tmp_path / "body").write_bytes(content)
     await shop.cli.json("dead-letters", "resubmit", name, "--body", body, *ACCEPT_DUPLICATE, *WHY)
     assert shop.texts(queue) == [shop.text(content)]
+
+
+async def test_a_body_that_is_not_utf8_is_not_sent_back_and_the_last_printed_command_drops_it(shop):
+    shop.add(shop.text(label(1).decode().encode("utf-16")))
+    shop.poison(2)
+
+    async def printed():
+        [group] = (await shop.cli.json("status", code=1))["groups"]
+        return [with_reason(step["arguments"]) for step in choices(group["next_step"])]
+
+    await shop.cli(*(await printed())[0], *ACCEPT_DUPLICATE)
+    assert (shop.texts("labels"), shop.length()) == ([shop.text(label(2))], 1)
+
+    await shop.cli.json(*(await printed())[-1])
+    assert (shop.length("labels"), shop.length()) == (0, 0)
+
+
+async def test_a_body_that_is_not_utf8_is_corrected_with_the_printed_command(shop, tmp_path):
+    [name] = shop.add(shop.text(label(1).decode().encode("utf-16")))
+    (body := tmp_path / "body").write_bytes(label(1))
+    step = (await shop.cli.json("dead-letters", "show", name))["next_step"]
+
+    await shop.cli.json(*(body if word == "FILE" else word for word in with_reason(step["arguments"])))
+
+    assert (shop.texts("labels"), shop.length()) == ([shop.text(label(1))], 0)
 
 
 async def test_an_edit_cannot_give_finished_work_another_key(shop, tmp_path):

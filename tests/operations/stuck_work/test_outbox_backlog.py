@@ -129,7 +129,7 @@ async def test_all_skips_and_counts_those_that_need_a_decision(hotel):
     result = await hotel.cli.json("outbox", "send", "--all", *WHY)
 
     assert result["skipped"] == {"of another deployment": 1, "given up": 2, "that can never be sent": 2}
-    assert "2 given up, 1 of another deployment, 2 that can never be sent" in result["notes"][0]
+    assert "2 given up, 1 of another deployment, 2 refused for their content" in result["notes"][0]
     assert await queued(hotel) == names
 
 
