@@ -45,6 +45,9 @@ async def open_calls(services: Services, messages: Sequence[OpenMessage]) -> dic
 def _once_function(services: Services, name: str) -> str | None:
     if name in services.once_functions:
         return name
+    if name in services.consumers:
+        return None
+
     poison_queue = poison_queues.by_name(services).get(name)
     source = poison_queue.source if poison_queue else once_queues.by_name(services).get(name)
     return source.owner if source else None
