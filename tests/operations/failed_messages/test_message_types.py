@@ -31,7 +31,7 @@ from shared.operations.failed_messages.identification import deliveries_of
 from shared.operations.failed_messages.remedies.content import remedy_for_content, remedy_for_version
 from shared.stores.memory import MemoryStore
 from shared.transports.parking import ParkedEvent, Position
-from tests.support.terminal import WHY, with_reason
+from tests.support.terminal import WHY, choices, with_reason
 
 APP = f"{__name__}:app"
 app = IdempotentApp(database="greenhouse")
@@ -180,8 +180,8 @@ BINARY = {f"cloudEvents:{name}": value for name, value in event("e1", "Pruned").
     ],
 )
 async def test_the_advice_names_the_option_that_repairs_the_message(hotel, message, command):
-    step = await malformed(hotel, **message)
-    assert command_of(step.get("otherwise") or step) == command
+    *_, correcting, discarding = choices(await malformed(hotel, **message))
+    assert (command_of(correcting), command_of(discarding)) == (command, "discard")
 
 
 def beside_another_handler(**others):
