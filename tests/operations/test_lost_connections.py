@@ -18,10 +18,11 @@ from azure.servicebus import ServiceBusMessage
 from azure.servicebus.aio import ServiceBusReceiver, ServiceBusSender
 
 from shared.app import Service
+from shared.operations.audit.trail import DISCARDED
 from shared.operations.environment.services import Services
 from shared.operations.failed_messages import dead_letters
 from shared.operations.failed_messages.dead_letters import DeadLetters
-from shared.operations.failed_messages.model import DISCARDED, Selection
+from shared.operations.failed_messages.model import Selection
 from shared.operations.stuck_work import effects
 from tests.support.console import console, console_for, value_of  # noqa: F401
 from tests.support.cut_connections import over_network

@@ -13,9 +13,8 @@ from typing import Any
 
 from ..environment.services import Services
 from ..errors import Gaps, gather
-from ..failed_messages.model import DISCARDED, FOUND_DONE, RESUBMITTED
 from ..text import first_names
-from .trail import FAILED, SUCCEEDED, Action, actions_since
+from .trail import DISCARDED, FAILED, FOUND_DONE, RESUBMITTED, SUCCEEDED, Action, actions_since
 
 FINISHED_EARLIER = "finished earlier"
 _PERIOD = timedelta(days=1)

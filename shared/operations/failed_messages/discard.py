@@ -7,7 +7,7 @@ from itertools import groupby
 
 from ...app import Declared, Service
 from ..audit.earlier_try import EarlierTry
-from ..audit.trail import Audit, Subject
+from ..audit.trail import DISCARDED, Audit, Subject
 from ..commands import Filters, Options
 from ..environment.app_code import AppCode
 from ..environment.services import Services
@@ -15,7 +15,7 @@ from ..errors import InvalidRequest, ServiceUnavailable
 from .batches import in_batches, remove_each
 from .causes import is_too_old_to_compare
 from .identification import deliveries_of, terms_of
-from .model import DISCARDED, FailedMessage, FailedMessages, OpenMessage, Selection, snapshot
+from .model import FailedMessage, FailedMessages, OpenMessage, Selection, snapshot
 from .open_calls import open_calls
 from .other_readers import may_belong_to_others
 from .prediction import RETRY_BUDGET, Advice, Prediction, predict

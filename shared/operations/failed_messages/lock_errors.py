@@ -2,9 +2,9 @@
 
 from collections.abc import Mapping
 
+from ..audit.trail import DISCARDED
 from ..errors import ServiceUnavailable
 from ..text import first_names
-from .model import DISCARDED
 
 
 class NotOpened(ServiceUnavailable):

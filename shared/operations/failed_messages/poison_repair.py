@@ -21,7 +21,7 @@ from azure.storage.queue.aio import QueueClient
 
 from ...app import Service
 from ..audit.earlier_try import EarlierTry
-from ..audit.trail import FAILED, Audit, Subject, actions_since
+from ..audit.trail import DISCARDED, FAILED, RESUBMITTED, Audit, Subject, actions_since
 from ..environment.services import Services
 from ..environment.sources import connected
 from ..environment.storage_queues import queue_client, stored_text
@@ -29,7 +29,7 @@ from ..errors import Gaps, InvalidRequest, even_if_cancelled, gather
 from ..risks import RiskKind, Risks
 from ..text import counted, first_names
 from .edits import Edit, diff
-from .model import DISCARDED, RESUBMITTED, Selection, snapshot
+from .model import Selection, snapshot
 from .open_calls import open_calls
 from .poison_messages import HIDDEN, Poisoned, PoisonMessages
 from .poison_receiver import PoisonReceiver

@@ -12,7 +12,7 @@ from ....idempotency.ordering.backlog import Address
 from ....idempotency.ordering.missing import Entry
 from ....idempotency.ordering.session_documents import list_of
 from ....idempotency.storage.store import MAX_DOCUMENTS_PER_READ
-from ...audit.trail import Audit
+from ...audit.trail import RESUBMITTED, Audit
 from ...environment.services import Services
 from ...errors import Gaps, gather
 from ...failed_messages.dead_letters import DeadLetters, Feed
@@ -20,7 +20,7 @@ from ...failed_messages.discard import Discard
 from ...failed_messages.dropped_copies import KEPT, VersionsNote
 from ...failed_messages.identification import deliveries_of, is_ignored, may_be_strict
 from ...failed_messages.lock_errors import NotOpened
-from ...failed_messages.model import RESUBMITTED, FailedMessage, OpenMessage
+from ...failed_messages.model import FailedMessage, OpenMessage
 from ...failed_messages.open_calls import open_calls
 from ...failed_messages.prediction import Advice, Prediction, predict
 from ...failed_messages.redelivery import Copy, Redelivery
