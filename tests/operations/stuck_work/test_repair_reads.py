@@ -1,5 +1,6 @@
 """A repair reads each dead letter and list entry a bounded number of times, however many sessions are blocked."""
 
+from collections import Counter
 from itertools import product
 from unittest.mock import patch
 
@@ -7,6 +8,7 @@ import pytest
 from azure.servicebus import ServiceBusMessage
 from azure.servicebus.aio import ServiceBusReceiver
 
+from shared.operations.failed_messages import dead_letters
 from shared.operations.message_ids import NamedMessages
 from shared.operations.stuck_work.sessions import blocked
 from tests.support.hotel import booking
@@ -57,6 +59,18 @@ async def test_interleaved_letters_are_not_read_again_for_each_letter(hotel, pag
 async def test_dense_letters_are_read_with_one_request_for_each_session(hotel, pages):
     assert await preview_repair(hotel, product(ROOMS, STEPS)) == [len(STEPS)] * len(ROOMS)
     assert [size for size in pages if size] == [LETTERS, *[len(STEPS)] * len(ROOMS)]
+
+
+async def test_a_long_repair_replaces_its_receiver_before_the_link_credit_runs_out(hotel, monkeypatch):
+    monkeypatch.setattr(dead_letters, "_MAX_PEEKS_PER_RECEIVER", 3)
+    peek = ServiceBusReceiver.peek_messages
+
+    with patch.object(ServiceBusReceiver, "peek_messages", autospec=True, side_effect=peek) as peeks:
+        resubmitted = await preview_repair(hotel, product(ROOMS, STEPS))
+
+    by_receiver = Counter(call.args[0] for call in peeks.call_args_list)
+    assert resubmitted == [len(STEPS)] * len(ROOMS)
+    assert list(by_receiver.values()) == [3, 3, 2]
 
 
 async def test_a_message_id_is_not_compared_with_the_entries_of_other_sessions(hotel):
