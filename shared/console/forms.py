@@ -6,6 +6,7 @@ import hashlib
 import re
 from collections.abc import Mapping
 from dataclasses import dataclass
+from datetime import timedelta
 from typing import TYPE_CHECKING, Self, cast
 
 from aiohttp import web
@@ -80,10 +81,17 @@ def selection_of(filters: Mapping[str, str]) -> Selection:
         reason=filters["reason"] or None,
         message_id=filters["message_id"] or None,
         cause=filters["text"] or None,
-        older_than=parse_age(filters["older_than"]) if filters["older_than"] else None,
-        younger_than=parse_age(filters["younger_than"]) if filters["younger_than"] else None,
+        older_than=_age(filters["older_than"]),
+        younger_than=_age(filters["younger_than"]),
         settled=bool(filters["settled"]),
     )
+
+
+def _age(text: str) -> timedelta | None:
+    try:
+        return parse_age(text) if text else None
+    except ValueError as error:
+        raise InvalidRequest(str(error)) from None
 
 
 def choices_of(form: Mapping[str, str], *, with_edits: bool) -> dict[str, str]:

@@ -9,12 +9,13 @@ pyproject.toml holds this order.
     search                      Find the records of a message from any of its ids.
     failed_messages             List, resubmit and discard dead letters and parked messages, and advise on them.
     pending                     Select an item that waits for an operator, and change it.
-    audit, database, project    The audit trail, an app's documents, and a project's files.
+    database                    Read an app's documents, and write them to local services.
+    audit, project              The audit trail, and a project's files.
     environment                 The target of a command, and the clients of its services.
     message_ids, steps          The identifiers of a message, and the next step that is suggested to an operator.
     commands                    The command of such a step, as fields and as words.
     risks, shown                The harm that a change may do, and the state to which a confirmation applies.
     errors                      The errors that all tasks raise.
-    groups, text, times         Grouping, formatting and quoting, and the bounds of time.
+    groups, text, times         Grouping, formatting, quoting, ages, and the bounds of time.
     platforms                   What differs on Windows.
 """

@@ -3,17 +3,15 @@
 from contextlib import suppress
 from datetime import UTC, datetime, timedelta
 
-from .errors import InvalidRequest
-
 EARLIEST = datetime.min.replace(tzinfo=UTC)
 LATEST = datetime.max.replace(tzinfo=UTC)
 _UNITS = {"s": "seconds", "m": "minutes", "h": "hours", "d": "days"}
 
 
 def parse_age(text: str) -> timedelta:
-    """Parse a number with a unit, such as `36h`. Raises `InvalidRequest`."""
+    """Parse a number with a unit, such as `36h`. Raises `ValueError`."""
     with suppress(KeyError, ValueError, OverflowError):
         age = timedelta(**{_UNITS[text[-1:]]: float(text[:-1])})
         if age >= timedelta():
             return age
-    raise InvalidRequest("Expected an age such as 90s, 15m, 36h or 7d.")
+    raise ValueError("Expected an age such as 90s, 15m, 36h or 7d.")
