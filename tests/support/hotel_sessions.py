@@ -11,6 +11,7 @@ from shared.idempotency import Create, Delivery, Rejected
 from shared.idempotency.identity.identification import partition_of
 from shared.operations.failed_messages.identification import key_of
 from shared.transports.cloud_events import deliveries_in
+from shared.transports.dead_letter_text import to_dead_letter
 from shared.transports.resubmission import as_first_sent
 from tests.support import one_list_worker
 from tests.support.consumers import changed_consumer
@@ -37,7 +38,8 @@ async def settle_next(consumer, receiver):
         )
         outcomes = await consumer.consume_all(deliveries_in(as_first_sent(delivery), None))
         if rejected := next((outcome for outcome in outcomes if isinstance(outcome, Rejected)), None):
-            await receiver.dead_letter_message(message, rejected.reason.value, rejected.description)
+            description = to_dead_letter(rejected.reason, rejected.description)
+            await receiver.dead_letter_message(message, rejected.reason.value, description)
         else:
             await receiver.complete_message(message)
 
