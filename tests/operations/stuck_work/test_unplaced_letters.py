@@ -172,7 +172,7 @@ async def test_the_advice_for_an_invalid_message_first_names_a_failure_on_this_m
     await block(hotel, 1, "first", m0=booking("1", nights="one"))
     await hotel.cli.json("sessions", "unblock", "first:1", *WHY)
     step = await next_step(checkout("first", parse=parse, partition=lambda delivery: delivery.session_id))
-    assert ["FILE" in choice["arguments"] for choice in choices(step)] == [False, True]
+    assert ["FILE" in choice["arguments"] for choice in choices(step)] == [False, True, False]
     assert step["advice"].startswith("The app's code cannot read the message on this machine.")
 
 
