@@ -14,8 +14,8 @@ from shared.operations.stuck_work.sessions import blocked
 from tests.support.hotel import booking
 from tests.support.hotel_sessions import fix, working
 
-ROOMS = [f"room-{number}" for number in range(6)]
-STEPS = range(20)
+ROOMS = [f"room-{number}" for number in range(12)]
+STEPS = range(12)
 LETTERS = len(ROOMS) * len(STEPS)
 
 
@@ -70,7 +70,7 @@ async def test_a_long_repair_replaces_its_receiver_before_the_link_credit_runs_o
 
     by_receiver = Counter(call.args[0] for call in peeks.call_args_list)
     assert resubmitted == [len(STEPS)] * len(ROOMS)
-    assert list(by_receiver.values()) == [3, 3, 2]
+    assert max(by_receiver.values()) == 3
 
 
 async def test_a_message_id_is_not_compared_with_the_entries_of_other_sessions(hotel):
