@@ -108,6 +108,17 @@ async def test_only_the_ticked_calls_are_resolved(hotel, console):
     assert {action.parameters["done"] for action in await find_actions(hotel.services)} == {False}
 
 
+async def test_only_the_ticked_keys_are_recorded_as_done(hotel, console, monkeypatch):
+    await crashed_keys(hotel, monkeypatch, "sheets", "towels", "napkins")
+    page = await console.get("/effects")
+
+    preview = await console.submit(page, "Resolve selected as done", name=boxes_of(page)[:2])
+    await console.submit(preview, "Confirm", why="They were washed.")
+
+    assert [item.message_id for item in await effects.find(hotel.services)] == ["napkins"]
+    assert [action.parameters["done"] for action in await find_actions(hotel.services)] == [True, True]
+
+
 async def test_only_the_ticked_refusals_are_lifted(hotel, console):
     for number in range(3):
         await hotel.deliver(booking(f"room-{number}", fault="Unaccounted"), f"m{number}")

@@ -16,27 +16,27 @@ FOREIGN = OWN | {"deployment": "hotel/staging", "target": "localhost/mail-stagin
 """The `outboxOwner` of a message that another slot has published."""
 
 
-async def work(hotel, count):
+async def work(hotel, count, room=ROOM):
     """Settle the session's next messages as the function does."""
-    async with hotel.services.service_bus().get_queue_receiver("stays", session_id=ROOM) as receiver:
+    async with hotel.services.service_bus().get_queue_receiver("stays", session_id=room) as receiver:
         for _ in range(count):
             [message] = await receiver.receive_messages(1, 30)
             first_id = (message.application_properties or {}).get(MESSAGE_ID.encode(), b"").decode()
             body = b"".join(message.body)
-            outcome = await hotel.deliver(body, first_id or message.message_id, "stays", session_id=ROOM)
+            outcome = await hotel.deliver(body, first_id or message.message_id, "stays", session_id=room)
             if isinstance(outcome, Rejected):
                 await receiver.dead_letter_message(message, outcome.reason.value, outcome.description)
             else:
                 await receiver.complete_message(message)
 
 
-async def block(hotel):
+async def block(hotel, room=ROOM, prefix="m"):
     """Block the session with three messages, each of which needs those before it."""
-    bodies = [booking(ROOM, fault="Refused"), booking(ROOM), booking(ROOM, after=1)]
-    messages = [ServiceBusMessage(body, message_id=f"m{n}", session_id=ROOM) for n, body in enumerate(bodies)]
+    bodies = [booking(room, fault="Refused"), booking(room), booking(room, after=1)]
+    messages = [ServiceBusMessage(body, message_id=f"{prefix}{n}", session_id=room) for n, body in enumerate(bodies)]
     async with hotel.services.service_bus().get_queue_sender("stays") as sender:
         await sender.send_messages(messages)
-    await work(hotel, 3)
+    await work(hotel, 3, room)
 
 
 # Each of these functions prepares a state, and returns the name by which an operator refers to it.
