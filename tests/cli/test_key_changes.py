@@ -283,6 +283,7 @@ def test_a_removed_consumer_is_forgotten(cli):
 def test_the_check_asks_to_finish_the_steps_of_a_timer_that_loses_its_record(edits, asks, capsys, monkeypatch):
     monkeypatch.setattr(sys, "path", sys.path.copy())
     monkeypatch.setattr(sys, "dont_write_bytecode", True)
+    monkeypatch.delitem(sys.modules, "function_app", raising=False)
     edit(*edits)
 
     code = main(["topology", "--check"])
