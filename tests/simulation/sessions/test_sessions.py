@@ -53,8 +53,8 @@ SEEDS = {
     "shared partitions": (replace(SEARCH, draw=draw_without_versions), SHARED_SEEDS, REACHED_IF_SHARED),
     "strict versions": (SEARCH, VERSION_SEEDS, REACHED_WITH_VERSIONS),
 }
-PINNED_SEEDS = {"dead letters are removed first": [67]}
-"""The bugs that the first seeds miss. This one needs a kill between two consecutive requests."""
+PINNED_SEEDS = {"dead letters are removed first": [19, 98]}
+"""The bugs that most seeds miss. This one needs a kill between two consecutive requests."""
 
 
 @pytest.mark.parametrize(("search", "seeds", "expected"), SEEDS.values(), ids=SEEDS)
