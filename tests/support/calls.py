@@ -1,5 +1,6 @@
 """Counts function calls, which show how work grows without depending on the machine's speed."""
 
+import gc
 import sys
 from collections import Counter
 from contextlib import contextmanager
@@ -13,12 +14,16 @@ def counted_calls():
     def count(frame, event, argument):
         events[event] += 1
 
+    was_collecting = gc.isenabled()
+    gc.disable()  # A collection would run the finalizers of other tests' objects, whose calls would be counted.
     outer = sys.getprofile()
     sys.setprofile(count)
     try:
         yield events
     finally:
         sys.setprofile(outer)
+        if was_collecting:
+            gc.enable()
 
 
 def python_calls(function, *arguments):
