@@ -9,7 +9,7 @@ from collections.abc import Sequence
 from typing import Any
 
 from ..idempotency import Malformed
-from ..idempotency.errors import Unstorable
+from ..idempotency.errors import UnstorableValue
 from ..idempotency.storage.flattening import are_many_dicts, items_of, values_of
 from ..idempotency.storage.partition_key import MAX_EXACT_INTEGER
 
@@ -85,7 +85,7 @@ def _explain(value: object, levels: int, place: _Path) -> None:
     """Raise the error for the first part of a value that cannot be stored."""
     match value:
         case dict() | list() | tuple() if levels < 0:
-            raise Unstorable(f"The value at {_text_of(place)[:100]}… is nested too deeply. Store it as JSON text.")
+            raise UnstorableValue(f"The value at {_text_of(place)[:100]}… is nested too deeply. Store it as JSON text.")
         case dict():
             for name, member in value.items():
                 if not isinstance(name, str):
@@ -110,11 +110,11 @@ def _check_number(value: object, place: _Path) -> None:
     """Raise unless the value is a boolean, or a number that Cosmos DB keeps exactly."""
     if isinstance(value, float):
         if not math.isfinite(value):
-            raise Unstorable(f"The number at {_text_of(place)} is not finite: JSON has no such number.")
+            raise UnstorableValue(f"The number at {_text_of(place)} is not finite: JSON has no such number.")
     elif not isinstance(value, int):
         raise TypeError(f"The {type(value).__name__} at {_text_of(place)} is not JSON serializable. {_CONVERT}")
     elif abs(value) > MAX_EXACT_INTEGER:
-        raise Unstorable(
+        raise UnstorableValue(
             f"The integer at {_text_of(place)} exceeds 2^53, so Cosmos DB would round it. Store it as a string."
         )
 

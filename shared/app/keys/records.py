@@ -104,7 +104,7 @@ def _selector(consumer: ConsumerDeclaration, given: Any, digest: Digest) -> str:
         case tuple() | list():
             return ", ".join(_selector(consumer, part, digest) for part in given)
         case str() if given in consumer.route_parameters:
-            return f"route parameter {earlier_parameters(consumer)[given]!r}"
+            return f"route parameter {earlier_parameters(consumer)[given]!r}{_route_type(consumer, given, digest)}"
         case str():
             described = " or ".join(dict.fromkeys(_field(consumer.message_type, given.split("."), digest)))
             parse = consumer.options.parse
@@ -114,6 +114,13 @@ def _selector(consumer: ConsumerDeclaration, given: Any, digest: Digest) -> str:
         case Ignore() | Include():
             return f"{type(given).__name__}({', '.join(sorted('.'.join(path) for path in given.paths))})"
     return f"function {digest(given)}"
+
+
+def _route_type(consumer: ConsumerDeclaration, name: str, digest: Digest) -> str:
+    """Describe how the handler's parameter converts a route parameter. The result is empty if it keeps the text."""
+    value = consumer.route_values.get(name)
+    described = _type(value.annotation, digest) if value else "str"
+    return "" if described in ("str", "any JSON value") else f": {described}"
 
 
 def _field(annotation: Any, path: list[str], digest: Digest) -> Iterator[str]:

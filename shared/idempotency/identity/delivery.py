@@ -5,6 +5,7 @@ from dataclasses import dataclass, field
 from datetime import datetime
 from types import MappingProxyType
 
+from ..diagnostics.mistakes import LikelyMistake
 from ..errors import Rejection
 
 type Property = str | int | float | bool | bytes | None
@@ -108,3 +109,15 @@ class Delivery(_KeepsParsed):
 
     A consumer with `trust_original_message_id=True` identifies the message by these values.
     """
+    declared_caller: str | None = field(default=None, repr=False, compare=False)
+    """The value of `caller`, or None if the consumer has no `caller=`."""
+
+    @property
+    def caller(self) -> str:
+        """The name that the route's `caller=` returned for this request. The library stores only a hash of it."""
+        if self.declared_caller is None:  # Returning None would match the owner of every document that has none.
+            raise LikelyMistake(
+                "Only a request to a route with caller= has a caller. Pass caller= to on_http. "
+                "For another trigger, put the name in the message."
+            )
+        return self.declared_caller
