@@ -1,8 +1,11 @@
 """The typed fields that hold a consumer's options match the keyword arguments of the decorators."""
 
+import pydoc
 from typing import get_type_hints, is_typeddict
 
-from shared.app import options
+import pytest
+
+from shared.app import IdempotentApp, options
 from shared.app.declared_options import DeclaredOptions
 
 ACCEPTED = [get_type_hints(value) for value in vars(options).values() if is_typeddict(value)]
@@ -18,3 +21,21 @@ def test_each_field_has_the_type_of_its_option():
     differing = {name for hints in ACCEPTED for name, kind in hints.items() if kind | None != fields[name] | None}
 
     assert differing == {"ignore"}  # One name becomes a list.
+
+
+@pytest.mark.parametrize(
+    ("decorator", "accepted", "refused"),
+    [
+        (IdempotentApp.on_queue, "sessions", "verify"),
+        (IdempotentApp.on_subscription, "ignore", "keyless"),
+        (IdempotentApp.on_event_hub, "consumer_group", "caller"),
+        (IdempotentApp.on_http, "respond", "subject"),
+        (IdempotentApp.on_webhook, "handshake", "caller"),
+        (IdempotentApp.on_timer, "max_concurrency", "subject"),
+    ],
+)
+def test_help_lists_the_options_of_a_decorator(decorator, accepted, refused):
+    text = pydoc.render_doc(decorator)
+
+    assert all(f"{option}=" in text for option in (accepted, "container", "timeout"))
+    assert f"{refused}=" not in text

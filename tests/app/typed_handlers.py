@@ -4,8 +4,11 @@ Each has a `type: ignore` comment. If mypy stops detecting a mistake, it reports
 """
 
 from typing import Any, assert_type
+from uuid import UUID
 
-from shared import Done, Effect, SyncUnitOfWork, UnitOfWork
+from pydantic import BaseModel
+
+from shared import Done, Effect, Refused, SyncUnitOfWork, UnitOfWork
 from shared.app import IdempotentApp
 
 app = IdempotentApp(database="bank")
@@ -53,3 +56,20 @@ async def pay(cents: int, work: UnitOfWork, blocking_work: SyncUnitOfWork) -> No
     await work.effect("mail", post, request=cents)  # type: ignore[arg-type]
     await work.effect("charge", charge)  # type: ignore[call-arg]
     blocking_work.effect("mail", post)  # type: ignore[call-arg]
+
+
+class Hold(BaseModel):
+    id: str
+
+
+@app.on_http("accounts/{account}/holds/{hold_id}", container=accounts, partition="account")
+async def cancel(_: bytes, work: UnitOfWork, hold_id: UUID) -> None:
+    assert_type(await work.get(str(hold_id), Hold), Hold | None)
+    assert_type(work.delivery.caller, str)
+    await work.get("hold", {})  # type: ignore[call-overload]
+    await work.get("hold", dict)  # type: ignore[type-var]
+    raise Refused("You have no such hold.", status="404")  # type: ignore[arg-type]
+
+
+def read_hold(work: SyncUnitOfWork) -> None:
+    assert_type(work.get("hold", Hold), Hold | None)

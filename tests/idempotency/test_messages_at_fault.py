@@ -128,7 +128,7 @@ async def test_a_document_that_can_never_be_stored(inbox, fields, cause):
 @pytest.mark.parametrize(
     "read",
     [
-        lambda store, work: work.get(""),
+        lambda store, work: work.get(None),
         lambda store, work: work.find({"count": 2**60}),
         lambda store, work: store.read("", "d"),
         lambda store, work: store.read("2", ""),

@@ -763,3 +763,18 @@ def test_a_further_handler_of_a_source_does_not_rebuild_the_others(monkeypatch):
         app.on_queue("events", subject=f"Type{number}", container=accounts, partition="accountId")(handle)
 
     assert len(set(map(id, built))) == 30
+
+
+@pytest.mark.parametrize(
+    ("declared", "sent", "has_advice"),
+    [({}, "Returned", True), ({}, None, False), ({"subject": "Paid"}, "Paid", False)],
+)
+async def test_a_message_of_a_type_that_the_handler_never_chose_is_rejected_with_the_remedy(declared, sent, has_advice):
+    app = IdempotentApp(database="shop")
+    shops = app.container("shops", partition_key="/shop")
+
+    @app.on_subscription("events", "all", container=shops, partition=lambda _: "a", **declared)
+    async def count(message: int, work): ...
+
+    outcome = await Harness(app).send("events", {}, subject=sent)
+    assert ("subject=" in outcome.description) == has_advice

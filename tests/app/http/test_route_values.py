@@ -1,0 +1,210 @@
+"""A handler's parameters after `work` get the route parameters of their names, and no client's value gives 500."""
+
+from datetime import date
+from typing import Annotated
+from urllib.parse import quote
+from uuid import UUID
+
+import pytest
+from pydantic import AfterValidator, Field, StrictInt, StringConstraints
+
+from shared import SyncUnitOfWork, UnitOfWork
+from shared.app import DeclarationError, IdempotentApp, declarations_of, openapi_document
+from shared.app.keys.records import key_records
+from shared.testing import Harness
+
+ID = UUID("0a1b2c3d-0000-4000-8000-00000000000f")
+AWKWARD = ["a#b", "a?b", "a\\b", "x" * 300, "x" * 3000, "marker-fence", "outbox-" + "0" * 40, "\0", "é\n", "9" * 30]
+
+
+def shop():
+    app = IdempotentApp(database="shop")
+    return app, {"container": app.container("shops", partition_key="/shop"), "partition": "shop"}
+
+
+def echo(annotation, *, route="shops/{shop}/{value}", is_async=True):
+    """Return an app whose route responds with the `repr` of its parameter `value`."""
+    app, options = shop()
+
+    async def show(_: bytes, work: UnitOfWork, value: annotation) -> str:
+        return repr(value)
+
+    def show_in_thread(_: bytes, work: SyncUnitOfWork, *, value: annotation) -> str:
+        return repr(value)
+
+    app.on_http(route, **options)(show if is_async else show_in_thread)
+    return app
+
+
+@pytest.mark.parametrize("is_async", [True, False])
+@pytest.mark.parametrize(
+    ("annotation", "text", "value"),
+    [
+        (str, "a%20b", "a b"),
+        (int, "7", 7),
+        (StrictInt, "7", 7),
+        (UUID, str(ID).upper(), ID),
+        (date, "2027-02-01", date(2027, 2, 1)),
+    ],
+)
+async def test_the_annotation_converts_the_value(annotation, text, value, is_async):
+    response = await Harness(echo(annotation, is_async=is_async)).request("POST", f"shops/a/{text}")
+    assert response.json() == repr(value)
+
+
+def never(text):
+    raise ValueError(f"{text} is unknown")
+
+
+@pytest.mark.parametrize("is_async", [True, False])
+@pytest.mark.parametrize(
+    ("annotation", "text"),
+    [
+        (int, "secret"),
+        (int, "9" * 5000),
+        (UUID, "secret"),
+        (float, "-inf"),
+        (Annotated[int, Field(gt=0)], "-77"),
+        (Annotated[str, AfterValidator(never)], "secret"),
+    ],
+    ids=["int", "huge", "UUID", "infinite", "constraint", "validator"],
+)
+async def test_an_invalid_value_gets_400_with_its_name_but_not_its_text(annotation, text, is_async):
+    response = await Harness(echo(annotation, is_async=is_async)).request("POST", f"shops/a/{text}")
+
+    assert response.status_code == 400
+    assert response.json()["detail"].startswith("Route parameter value: ")
+    assert text not in response.json()["detail"]
+
+
+async def test_a_missing_optional_value_is_the_default_or_none():
+    app, options = shop()
+
+    @app.on_http("shops/{shop}/{row?}/{seat?}", **options)
+    async def show(_: bytes, work: UnitOfWork, row: int | None, seat: int = Field(default=1, gt=0)) -> list:
+        return [row, seat]
+
+    harness = Harness(app)
+    assert (await harness.request("POST", "shops/a")).json() == [None, 1]
+    assert (await harness.request("POST", "shops/a/2/3")).json() == [2, 3]
+    assert (await harness.request("POST", "shops/a/2/0")).status_code == 400
+
+
+async def test_a_key_that_is_reused_for_another_value_is_rejected():
+    harness = Harness(echo(int))
+    await harness.request("POST", "shops/a/1", idempotency_key="k")
+
+    assert (await harness.request("POST", "shops/a/2", idempotency_key="k")).status_code == 422
+
+
+def booking(annotation):
+    app, options = shop()
+
+    @app.on_http("shops/{shop}/bookings", **options)
+    async def book(_: bytes, work: UnitOfWork, shop: annotation) -> None:
+        work.create({"id": "only"})
+
+    return app
+
+
+@pytest.mark.parametrize(
+    ("annotation", "stored", "other_spelling"),
+    [(int, "7", "007"), (UUID, str(ID), ID.hex.upper()), (Annotated[str, StringConstraints(to_lower=True)], "a", "A")],
+)
+async def test_all_spellings_of_a_typed_value_select_one_partition(annotation, stored, other_spelling):
+    harness = Harness(booking(annotation))
+
+    responses = [await harness.request("POST", f"shops/{text}/bookings") for text in (other_spelling, stored)]
+
+    assert [response.status_code for response in responses] == [200, 409]
+    assert await harness.documents("shops") == [{"id": "only", "shop": stored}]
+
+
+async def test_an_invalid_value_of_the_partition_gets_400():
+    response = await Harness(booking(int)).request("POST", "shops/seven/bookings")
+    assert (response.status_code, response.json()["detail"][:20]) == (400, "Route parameter shop")
+
+
+@pytest.mark.parametrize(
+    ("annotation", "recorded"),
+    [
+        (str, "route parameter 'shop'"),
+        (Annotated[str, Field(max_length=9)], "route parameter 'shop'"),
+        (UUID, "route parameter 'shop': UUID"),
+    ],
+)
+def test_only_a_type_that_converts_the_partition_changes_the_recorded_key(annotation, recorded):
+    [record] = key_records(declarations_of(booking(annotation))).values()
+    assert record["partition"] == recorded
+
+
+@pytest.mark.parametrize("text", AWKWARD, ids=lambda text: ascii(text[:13]))
+async def test_no_value_gives_500_wherever_the_handler_uses_it(text):
+    app, options = shop()
+    events = app.queue("events", sessions=True)
+    uses = {
+        "get": lambda work, value: work.get(value),
+        "find": lambda work, value: work.find({"code": int(value) if value.isdecimal() else value}),
+        "create": lambda work, value: work.create({"id": value}),
+        "store": lambda work, value: work.upsert({"id": "a", "code": int(value) if value.isdecimal() else value}),
+        "publish": lambda work, value: work.publish(events.message({"code": value * 100}, session_id=value)),
+    }
+
+    @app.on_http("shops/{shop}/{use}/{value}", publishes=[events], **options)
+    def act(_: bytes, work: SyncUnitOfWork, use: str, value: str) -> None:
+        uses[use](work, value)
+
+    harness = Harness(app)
+    value = quote(text, safe="")
+    paths = [f"shops/a/{use}/{value}" for use in uses] + [f"shops/{value}/create/a"]
+
+    statuses = {(await harness.request("POST", path)).status_code for path in paths}
+
+    assert statuses <= {200, 400, 413}
+
+
+async def test_an_id_of_the_wrong_type_is_the_handlers_fault():
+    app, options = shop()
+
+    @app.on_http("shops/{shop}/{number}", **options)
+    async def add(_: bytes, work: UnitOfWork, number: int) -> None:
+        work.create({"id": number})
+
+    assert (await Harness(app).request("POST", "shops/a/1")).status_code == 500
+
+
+def test_openapi_has_the_types_and_the_other_refusals():
+    document = openapi_document(echo(Annotated[int, Field(gt=0)]))
+    operation = document["paths"]["/shops/{shop}/{value}"]["post"]
+
+    typed = {"name": "value", "in": "path", "required": True, "schema": {"type": "integer", "exclusiveMinimum": 0}}
+    assert [parameter for parameter in operation["parameters"] if parameter["in"] == "path"] == [typed]
+    assert operation["responses"]["4XX"]["content"] == operation["responses"]["422"]["content"]
+
+
+def test_a_misspelt_parameter_is_refused_with_the_routes_names():
+    with pytest.raises(DeclarationError, match="named like a route parameter: 'shop' or 'cart'"):
+        echo(str, route="shops/{shop}/{cart}")
+
+
+def test_a_type_that_pydantic_cannot_validate_is_refused():
+    with pytest.raises(DeclarationError, match="Cannot convert the route parameter 'value'"):
+        echo(Harness)
+
+
+def test_a_handler_without_a_message_is_told_what_to_write():
+    app, options = shop()
+
+    async def cancel(work: UnitOfWork) -> None: ...
+
+    with pytest.raises(DeclarationError, match="write `_: bytes`"):
+        app.on_http("shops/{shop}", methods=["DELETE"], **options)(cancel)
+
+
+def test_a_webhook_is_told_where_its_route_parameters_are():
+    app, options = shop()
+
+    async def receive(event: dict, work: UnitOfWork, shop: str) -> None: ...
+
+    with pytest.raises(DeclarationError, match=r"'shop', read work\.delivery\.properties"):
+        app.on_webhook("shops/{shop}", **options)(receive)
