@@ -188,12 +188,12 @@ async def test_a_late_copy_of_a_checkout_is_not_charged():
     assert harness.rejected() == []
 
 
-async def test_a_declined_checkout_is_rejected_without_a_receipt():
+async def test_a_declined_checkout_is_stored_without_a_receipt():
     harness = Harness(load("effects.md").app, real_effects=True)
     await harness.send("checkouts", {"customer_id": "c", "cents": 100_001})
 
-    assert [rejected.reason for rejected in harness.rejected()] == ["Refused"]
-    assert await harness.documents("customers") == []
+    assert harness.rejected() == []
+    assert [document.get("declinedCents") for document in await harness.documents("customers")] == [100_001]
 
 
 @pytest.mark.parametrize("is_async", [True, False])
