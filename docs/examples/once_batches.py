@@ -11,7 +11,7 @@ Each loop treats two kinds of exception differently:
 * Any other exception ends the loop, so that no later item overtakes the failed one. The trigger then retries the
   whole function, and `once` skips the items that are finished.
 
-docs/once.md#batches has the limits of helpers and of each trigger.
+docs/once-triggers.md#batches has the limits of helpers and of each trigger.
 """
 
 import hashlib
