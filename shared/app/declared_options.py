@@ -31,7 +31,7 @@ class DeclaredOptions:
     effects: Sequence[Effect] | None = None
     claims: Claims | None = None
     entity_id: Selector | None = None
-    versions: Selector | Versions | None = None
+    versions: Versions | None = None
     retention: timedelta | None = None
     max_body_bytes: int | None = None
     holding: Holding | None = None
