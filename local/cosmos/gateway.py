@@ -89,7 +89,7 @@ class Gateway:
             answered = False
             if request.transport is not None:
                 request.transport.abort()
-        self._journal.record(summary, status, substatus, exchange.charge, answered)
+        self._journal.record(summary, status, substatus, exchange.charge, body, answered)
         return _response(exchange, status or 500, body, started)
 
     def _carry_out(self, exchange: Exchange) -> tuple[Reply, CosmosError | None]:

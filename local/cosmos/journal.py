@@ -23,6 +23,7 @@ class Entry:
     substatus: int  # 0: none
     operations: int  # in a batch; 1 otherwise
     charge: float  # request units
+    response_bytes: int  # of the body
     answered: bool  # False: a fault kept the answer from the client
 
 
@@ -35,7 +36,7 @@ class Journal:
         self._totals: Counter[tuple[str | None, str]] = Counter()  # by container and operation
 
     def record(
-        self, request: RequestSummary, status: int | None, substatus: int, charge: float, answered: bool
+        self, request: RequestSummary, status: int | None, substatus: int, charge: float, body: str, answered: bool
     ) -> None:
         self._totals[request.container, request.operation] += 1
         self._entries.append(
@@ -48,6 +49,7 @@ class Journal:
                 substatus=substatus,
                 operations=request.operations,
                 charge=round(charge, 2),
+                response_bytes=len(body.encode()),
                 answered=answered,
             )
         )

@@ -91,8 +91,9 @@ class Hotel:
         self.containers = {}
         self.send = None
         self._step = None
+        declare = self.app.table if kind == "table" else partial(self.app.container, indexed=["/at/?", "/stay/at/?"])
         for key, (definition, _) in KEYS.items():
-            self.containers[key] = getattr(self.app, kind)(key + uuid4().hex, partition_key=definition)
+            self.containers[key] = declare(key + uuid4().hex, partition_key=definition)
             self._add_handlers(key)
 
     def _add_handlers(self, key):
@@ -246,6 +247,13 @@ async def test_a_value_without_a_stored_form_raises_and_names_its_field(hotel, r
 async def test_an_id_that_is_not_a_string_raises_and_names_the_remedy(hotel, reader):
     with pytest.raises(TypeError, match=r"not UUID\. Convert it with str"):
         await hotel.read(Place("string"), reader, "async", uuid4())
+
+
+@pytest.mark.parametrize("reader", STORE_READERS)
+@pytest.mark.parametrize("style", STYLES)
+async def test_a_string_that_no_document_can_have_as_its_id_is_absent(hotel, reader, style):
+    for id in ("", "a/b", "a#b", "\ud800", "\x00", "x" * 1023, "x" * 1024):
+        assert await hotel.read(Place("string"), reader, style, id) == []
 
 
 async def test_a_handlers_store_takes_any_limit(hotel):

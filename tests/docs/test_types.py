@@ -22,7 +22,7 @@ from decimal import Decimal
 from http import HTTPMethod
 from uuid import UUID
 
-from idempotent_consumers import UnitOfWork
+from idempotent_consumers import Page, UnitOfWork
 from idempotent_consumers.app import IdempotentApp
 from idempotent_consumers.testing import Harness
 
@@ -36,6 +36,8 @@ async def read(guest: UUID, work: UnitOfWork, harness: Harness) -> None:
     await work.find(where)
     await stays.store.find(("acme", 7), where, limit=10)
     await stays.store.read(guest, "total")
+    page: Page = await stays.store.page(guest, where, order_by="-day", limit=10)
+    await stays.store.page(guest, {"after": page.documents[0].id}, order_by="id", after=page.next)
     await harness.get(stays, guest, "total")
     harness.published(bookings)
 """

@@ -79,6 +79,7 @@ async def test_the_request_log(control: aiohttp.ClientSession, orders: Container
     _, log = await ask(control, "GET", "requests?container=orders&operation=Batch")
     (entry,) = log["requests"]
     assert entry.pop("n") > 0
+    assert entry.pop("response_bytes") > 0
     assert entry == {
         "operation": "Batch",
         "container": "orders",
