@@ -27,6 +27,7 @@ MEASUREMENTS = {
     "relay_rate": "--rounds 3",
     "memory": "--messages 50000",
     "growth": "--markers 1000 100000 --messages 50 --rounds 5",
+    "pages": "",
     "timers": "",
     "start": "",
     "declaring": "--rounds 15",

@@ -108,7 +108,7 @@ async def test_a_list_is_sorted_by_id_or_by_a_nested_field(hotel, order_by, expe
 @pytest.mark.parametrize("seed", range(8))
 async def test_each_page_continues_the_current_list_whatever_is_written_between_pages(hotel, seed):
     """The model knows a value's place only from its row in `TIES`."""
-    choose = random.Random(seed)
+    choose = random.Random(seed)  # noqa: S311
     place = Place("string")
     descending = seed % 2 == 1
     rows = choose.sample(range(len(TIES)), choose.choice([2, 6, len(TIES)]))

@@ -26,6 +26,11 @@ def library():
         documents = [loans.store.read(message.get("member"), "l-1"), *loans.store.find("ann", {}, limit=5)]
         return [document.body for document in documents]
 
+    @app.on_queue("page", container=loans, partition="clerk")
+    async def paging(message: dict, work):
+        page = await loans.store.page("ann", {}, order_by="id", after=message.get("after"))
+        return [document.body for document in page.documents]
+
     return Harness(app)
 
 
@@ -36,6 +41,19 @@ async def test_a_read_hides_the_marker_of_an_entity(queue):
 
     outcome = await harness.send(queue, {"clerk": "bob", "member": "ann"})
     assert outcome.result == [{"id": "l-1", "book": "Emma", "member": "ann"}] * 2
+
+
+async def test_a_page_hides_the_marker_of_an_entity():
+    harness = library()
+    await harness.send("lend", {"member": "ann", "loan": "l-1"})
+
+    outcome = await harness.send("page", {"clerk": "bob"})
+    assert outcome.result == [{"id": "l-1", "book": "Emma", "member": "ann"}]
+
+
+async def test_an_invalid_cursor_rejects_the_message():
+    outcome = await library().send("page", {"clerk": "bob", "after": "junk"})
+    assert outcome.reason is Reason.MALFORMED
 
 
 @pytest.mark.parametrize("queue", ["async", "def"])
