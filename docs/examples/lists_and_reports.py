@@ -1,8 +1,10 @@
-"""Sorts, pages and adds up a consumer's documents with the Cosmos DB SDK.
+"""Lists a consumer's documents in pages, and adds them up with the Cosmos DB SDK.
 
-`list_sales` lists a customer's sales, newest first. `report_revenue` stores each day's revenue from all customers. A
-day's last sales can still be queued at midnight, so each run adds up the last two days. A sale that is processed after
-its day's second run is in no report. If sales can be that late, for example as dead letters, add up more days.
+`list_sales` lists a customer's sales with `store.page`, newest first unless the client asks for another order.
+
+`report_revenue` stores each day's revenue from all customers, which takes a query of its own. A day's last sales can
+still be queued at midnight, so each run adds up the last two days. A sale that is processed after its day's second run
+is in no report. If sales can be that late, for example as dead letters, add up more days.
 
 In your own queries:
 
@@ -22,20 +24,17 @@ around it with `Harness(app, dependencies={cosmos: Mock()})`.
 """
 
 import json
-import logging
 import os
 from datetime import UTC, datetime, timedelta
-from typing import Any
+from typing import Any, Literal
 
 import azure.functions as func
 from azure.core.exceptions import AzureError
 from azure.cosmos import CosmosClient
 from azure.identity import ManagedIdentityCredential
-from idempotent_consumers import Occurrence, SyncUnitOfWork, UnitOfWork
+from idempotent_consumers import Malformed, Occurrence, SyncUnitOfWork, TransientFailure, UnitOfWork
 from idempotent_consumers.app import IdempotentApp
 from pydantic import AwareDatetime, BaseModel, Field, ValidationError
-
-logger = logging.getLogger(__name__)
 
 app = IdempotentApp(database="shop")
 sales = app.container("sales", partition_key="/customerId", indexed=["/type/?", "/soldAt/?"])
@@ -56,6 +55,37 @@ def sortable(time: datetime) -> str:
 async def record_sale(sale: Sale, work: UnitOfWork) -> None:
     fields = {"type": "sale", "product": sale.product, "cents": sale.cents, "soldAt": sortable(sale.sold_at)}
     work.create({"id": work.origin.key.digest, **fields})
+
+
+class SalesQuery(BaseModel):
+    order_by: Literal["-soldAt", "soldAt"] = "-soldAt"
+    limit: int = Field(default=20, ge=1, le=100)
+    after: str | None = None
+
+
+@app.route("customers/{customer}/sales", methods=["GET"])
+async def list_sales(req: func.HttpRequest) -> func.HttpResponse:
+    try:
+        query = SalesQuery.model_validate(dict(req.params))
+    except ValidationError as error:
+        fault = error.errors()[0]
+        return func.HttpResponse(f"{fault['loc'][0]}: {fault['msg']}", status_code=400)
+
+    try:
+        page = await sales.store.page(
+            req.route_params["customer"],
+            {"type": "sale"},
+            order_by=query.order_by,
+            limit=query.limit,
+            after=query.after,
+        )
+    except Malformed as error:
+        return func.HttpResponse(f"after: {error}", status_code=400)
+    except TransientFailure:
+        return func.HttpResponse(status_code=503, headers={"Retry-After": "5"})
+
+    shown = [{name: sale.body[name] for name in ("product", "cents", "soldAt")} for sale in page.documents]
+    return func.HttpResponse(json.dumps({"sales": shown, "next": page.next}), mimetype="application/json")
 
 
 COSMOS_TIMEOUTS: dict[str, Any] = {"timeout": 10, "read_timeout": 10}  # seconds
@@ -79,39 +109,6 @@ def query_sales(query: str, values: dict[str, Any], **options: Any) -> list[Any]
     parameters = [{"name": name, "value": value} for name, value in values.items()]
     rows = container.query_items(query, parameters=parameters, continuation_token_limit=4, **COSMOS_TIMEOUTS, **options)
     return list(rows)
-
-
-PAGE_SIZE = 20
-SALES_PAGE = """
-    SELECT c.product, c.cents, c.soldAt FROM c
-    WHERE c.type = 'sale' AND CONTAINS(c.product, @search, true)
-    ORDER BY c.soldAt DESC
-    OFFSET @skip LIMIT @count
-"""
-
-
-class SalesSearch(BaseModel):
-    customer: str = Field(max_length=100)
-    search: str = Field(default="", max_length=100)
-    page: int = Field(default=1, ge=1, le=500)
-
-
-@app.route("customers/{customer}/sales", methods=["GET"])
-def list_sales(req: func.HttpRequest) -> func.HttpResponse:
-    try:
-        wanted = SalesSearch.model_validate({**req.params, **req.route_params})
-    except ValidationError as error:
-        fault = error.errors()[0]
-        return func.HttpResponse(f"{fault['loc'][0]}: {fault['msg']}", status_code=400)
-
-    values = {"@search": wanted.search, "@skip": (wanted.page - 1) * PAGE_SIZE, "@count": PAGE_SIZE}
-    try:
-        found = query_sales(SALES_PAGE, values, partition_key=wanted.customer)
-    except AzureError:
-        logger.exception("Cannot list the sales.")
-        return func.HttpResponse(status_code=503, headers={"Retry-After": "5"})
-
-    return func.HttpResponse(json.dumps(found), mimetype="application/json")
 
 
 revenue = app.container("revenue", partition_key="/schedule")
