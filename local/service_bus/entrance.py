@@ -4,6 +4,7 @@ Source: Microsoft, "Duplicate detection", "Message sequencing and timestamps", "
 Service Bus).
 """
 
+import sys
 from collections.abc import Callable, Iterator, Sequence
 
 from ..amqp import AmqpError, Condition
@@ -66,19 +67,29 @@ class Entrance:
 
     def catch_up(self) -> None:
         """Let in the scheduled messages whose time has come, each as if sent at its instant, with a new number."""
-        for instant, number in self._agenda.due(self._clock.now_ms()):
-            message = self._scheduled.pop(number, None)
-            if message is not None:
-                message.state = MessageState.ACTIVE
-                message.sequence_number = next(self._numbers)
-                message.enqueued_at_ms = instant
-                self._enter(message)
+        self._activate(self._clock.now_ms())
+
+    def deliver_scheduled(self) -> list[str]:
+        """Let in all scheduled messages now, in the order of their times. Returns their ids."""
+        return self._activate(sys.maxsize)
 
     def lifetime(self, wish_ms: int | None) -> int | None:
         """How long a message lives, in milliseconds: the default is also the ceiling of what a sender may ask for."""
         default = self._settings.default_time_to_live
         limits = [wish_ms, None if default is None else milliseconds(default)]
         return min((limit for limit in limits if limit is not None), default=None)
+
+    def _activate(self, until_ms: int) -> list[str]:
+        ids = []
+        for instant, number in self._agenda.due(until_ms):
+            message = self._scheduled.pop(number, None)
+            if message is not None:
+                message.state = MessageState.ACTIVE
+                message.sequence_number = next(self._numbers)
+                message.enqueued_at_ms = min(instant, self._clock.now_ms())
+                self._enter(message)
+                ids.append(message.message_id)
+        return ids
 
     def _admit(self, submission: Submission) -> int:
         now = self._clock.now_ms()

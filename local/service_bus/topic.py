@@ -72,6 +72,11 @@ class Topic:
         self.catch_up()
         return self._entrance.send(submissions)
 
+    def deliver_scheduled(self) -> list[str]:
+        """Let in all scheduled messages now, in the order of their times. Returns their ids."""
+        self.catch_up()
+        return self._entrance.deliver_scheduled()
+
     def cancel_scheduled(self, sequence_numbers: Sequence[int]) -> None:
         """Take scheduled messages back. Raises MessageNotFound when one is not scheduled any more, then takes none."""
         self.catch_up()

@@ -1,4 +1,7 @@
-"""The `send` command sends one or more copies of a message to a queue, topic or event hub, or fires a timer."""
+"""The `send` command sends one or more copies of a message to a queue, topic or event hub, or fires a timer.
+
+With --scheduled, it delivers messages that are already waiting for their time.
+"""
 
 import asyncio
 import dataclasses
@@ -26,6 +29,7 @@ from .dev_functions import declaring, http_names
 from .invocation import ExitCode, Invocation, common_options
 from .operating import Operator, operator_command, why_option
 from .send_results import exit_code_of, show_results
+from .send_scheduled import send_scheduled
 from .send_timer import fire, timers_of
 
 _MAX_BODY_BYTES = 1024 * 1024
@@ -73,9 +77,10 @@ def _properties(_context: click.Context, _parameter: click.Parameter, pairs: tup
     type=click.IntRange(0, 600),
     default=15,
     show_default=True,
-    help="Seconds to wait for each copy's outcome.",
+    help="Seconds to wait for each copy's outcome. With --scheduled, for messages that are still in the outbox.",
 )
 @click.option("--bypass-detection", is_flag=True, help="Carry the id in a property, so that the broker drops no copy.")
+@click.option("--scheduled", is_flag=True, help="Under `dev`, deliver the scheduled messages of ENTITY now instead.")
 @why_option
 @common_options
 @click.pass_obj
@@ -87,6 +92,7 @@ def command(
     times: int,
     wait: int,
     bypass_detection: bool,
+    scheduled: bool,
     why: str | None,
     **fields: Any,
 ) -> ExitCode | None:
@@ -99,10 +105,18 @@ def command(
 
     Under `dev`, ENTITY can also be a timer's function or consumer. The timer is fired for its latest scheduled time,
     and no input is read. The exit code is 1 if a run fails.
+
+    With --scheduled, no input is read either. The messages that were published to the queue or topic with a delay are
+    delivered now, earliest first. No clock moves. The exit code is 1 if there are none, or if some may be left.
     """
+    if scheduled and (given := _given(_MESSAGE_OPTIONS | {"file", "times", "bypass_detection", "why"})):
+        raise InvalidRequest(f"--scheduled sends no new message, and is not audited. Leave out {', '.join(given)}.")
     if not (invocation.settings_option or invocation.from_env_option) and is_loading(invocation.folder):
         invocation.output.note("Waiting for dev to load the app ...")
         wait_until_loaded(invocation.folder)
+    if scheduled:
+        return send_scheduled(invocation, entity, wait)
+
     entities = None
     if invocation.target.is_dev:
         entities = DevEntities(invocation.folder / DEV_SETTINGS, invocation.target.settings)

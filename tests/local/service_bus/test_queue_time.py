@@ -105,6 +105,24 @@ def test_scheduled(queue: Queue, clock: Clock) -> None:
     assert message.sequence_number > number
 
 
+def test_scheduled_messages_are_delivered_early_on_request(queue: Queue, clock: Clock) -> None:
+    """They enter now, in the order of their times, and only once. A cancelled one stays out."""
+    submissions = [a_submission(str(lives), scheduled_for_ms=int((NOON + lives * LIFE) * 1000)) for lives in (3, 2, 1)]
+    _, cancelled, _ = queue.send(submissions)
+    queue.cancel_scheduled([cancelled])
+
+    assert queue.deliver_scheduled() == ["1", "3"]
+    assert [(each.message_id, each.enqueued_at_ms) for each in queue.peek(0, 10)] == [
+        ("1", NOON * 1000),
+        ("3", NOON * 1000),
+    ]
+
+    for _ in range(2):
+        queue.complete(token_of(locked(queue)))
+    clock.advance(3 * LIFE)
+    assert queue.lock_next() is None
+
+
 def test_cancelled_schedule(queue: Queue, clock: Clock) -> None:
     """A scheduled message can be taken back until its time; all of them, or none."""
     at = int((NOON + 10) * 1000)

@@ -56,7 +56,7 @@ async def test_who_looks_learns_what_it_takes(path: str) -> None:
             told = await response.json()
         assert told.keys() == {
             *("GET /ready", "GET /statistics", "POST /clock", "POST /topology"),
-            *("POST /connections/drop", "POST /connections/refuse", "POST /sends/refuse"),
+            *("POST /connections/drop", "POST /connections/refuse", "POST /sends/refuse", "POST /scheduled/deliver"),
         }
         for call in told:
             method, _, served = call.partition(" ")
