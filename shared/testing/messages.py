@@ -45,7 +45,10 @@ class Message:
 
 @dataclass(frozen=True, slots=True)
 class Request:
-    """An HTTP request to a route that is declared with `on_http`, `on_webhook` or `app.resource`."""
+    """An HTTP request to a route that is declared with `on_http`, `on_webhook` or `app.resource`.
+
+    `Harness` also reaches a function with `@app.route`.
+    """
 
     method: str
     """The HTTP method, such as `POST`."""

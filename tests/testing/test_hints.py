@@ -1,6 +1,5 @@
-"""A test that fails shows why: each rejection is logged, and a request for a plain route names `Harness.call`."""
+"""A test that fails shows why: each rejection is logged."""
 
-import azure.functions as func
 import pytest
 
 from shared.app import IdempotentApp, Topology
@@ -24,10 +23,6 @@ def app_with_consumers():
     @app.on_http("visits", name="request_visit", **options)
     async def request_visit(message: dict, work):
         raise Refused("The clinic is closed.")
-
-    @app.route("owners")
-    def list_owners(req: func.HttpRequest) -> str:
-        return "[]"
 
     return app
 
@@ -81,8 +76,3 @@ def test_a_rejection_of_a_once_function_that_is_called_directly_is_logged(caplog
 
     [line] = logged(caplog)
     assert line.startswith("mail rejected a message: NoStableKey: The identity= function returned no id.")
-
-
-async def test_a_request_for_a_plain_route_points_to_call():
-    with pytest.raises(LookupError, match=r"@app\.route.* use Harness\.call"):
-        await Harness(app_with_consumers()).request("GET", "owners")

@@ -6,6 +6,7 @@ The `verify` test helper can pause an invocation or inject a fault at each of th
 from collections.abc import Awaitable, Callable
 from contextvars import ContextVar
 from dataclasses import dataclass, field
+from datetime import timedelta
 from enum import Enum, auto
 from functools import cache
 from pathlib import Path
@@ -63,6 +64,10 @@ class Invocation:
     A call is counted if the handler makes it after `work.completed_effect` has found a call from an earlier attempt.
     """
     partitions: set[Partition] = field(default_factory=set)
+    plain_name: str | None = None
+    """The name of the invoked function, if it has one of the SDK's own triggers."""
+    ahead: timedelta = timedelta()
+    """How far the handler's clock is ahead of the sandbox's, because `verify` does not wait for a delayed message."""
 
 
 INVOCATION: ContextVar[Invocation] = ContextVar("invocation")

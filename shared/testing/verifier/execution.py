@@ -3,12 +3,16 @@
 Every delivery pauses when it calls the store, an external service or the broker. A list of integers, the schedule, then
 selects what happens next. A 0 continues the delivery that ran last, so a schedule of zeros processes the messages one
 at a time. Any other number introduces one race or one fault.
+
+A delayed message races with the others too, so nothing waits for it. Instead, its handler's clock is ahead. Moving the
+shared clock would make the other messages' times depend on the schedule.
 """
 
 import asyncio
 from collections import Counter
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
+from datetime import timedelta
 from enum import StrEnum
 from functools import partial
 from typing import Any
@@ -17,7 +21,7 @@ from ...idempotency import Busy, Doubtful, Duplicate, Outcome, Processed, Reason
 from ..fakes.calls import INVOCATION, Call, CallKind, Invocation, Partition
 from ..fakes.routing import Envelope
 from ..fakes.sandbox import Sandbox
-from ..messages import PublishedMessage
+from ..messages import Message, PublishedMessage
 from ..report import Step, Violation
 from .choices import Choices
 
@@ -74,6 +78,8 @@ class Job:
     """If a handler published this message, its position among the messages published while handling `ancestors[0]`."""
     delayed: bool = False
     """Whether this message, or one of its ancestors, was published with a delay."""
+    ahead: timedelta = timedelta()
+    """How far its handler's clock is ahead in every delivery, so that the first one is not early."""
     deliveries: list["Attempt"] = field(default_factory=list)
     published: list[PublishedMessage] = field(default_factory=list)
     last_read: int = 0
@@ -145,7 +151,7 @@ class Execution:
         """
         self._phase_start = len(self.jobs)
         for job in jobs:
-            self._sandbox.clock.advance_to(job.envelope.sent_at)
+            self._sandbox.clock.advance_to(job.envelope.sent_at - job.ahead)
             self._enqueue(job, count)
         try:
             for _ in range(_MAX_STEPS):
@@ -212,20 +218,36 @@ class Execution:
             detail = f"There were over {MAX_JOBS}. Look for a handler that receives the messages it causes."
             raise Violation("The handlers keep publishing messages to each other.", [detail])
         self.jobs.append(job)
-        self._queued.append((job, count))
+
+        # A broker queues a delayed message only when it is due, which decides its place in a session.
+        later = (
+            position
+            for position, (queued, _) in enumerate(self._queued)
+            if not queued.deliveries and queued.envelope.sent_at > job.envelope.sent_at
+        )
+        self._queued.insert(next(later, len(self._queued)), (job, count))
 
     def _collect_published(self) -> None:
         for attempt, message in self._sandbox.take_published():
             assert isinstance(attempt, Attempt)  # noqa: S101 - an Execution creates only Attempts
             parent = attempt.job
             parent.published.append(message)
-            # Do not deliver a delayed message that results, directly or indirectly, from another delayed message.
-            # Otherwise a handler that reschedules itself would run forever.
-            if self._route and not (message.due and parent.delayed):
-                for envelope in self._sandbox.router.subscribers(message.as_input(), parent.envelope.sent_at):
-                    label = f"{parent.label}.{len(parent.published)} ({envelope.target.name})"
-                    delayed = parent.delayed or message.due is not None
-                    self._enqueue(Job(label, envelope, (parent, *parent.ancestors), len(parent.published) - 1, delayed))
+            if self._route:
+                self._route_published(parent, message)
+
+    def _route_published(self, parent: Job, message: PublishedMessage) -> None:
+        ancestors = (parent, *parent.ancestors)
+        index = len(parent.published) - 1
+        delayed = parent.delayed or message.due is not None
+        sent_at = message.due or parent.envelope.sent_at
+        ahead = max(sent_at - self._sandbox.clock.now(), parent.ahead)
+
+        for envelope in self._sandbox.router.subscribers(message.as_input(), sent_at):
+            # A handler that reschedules itself would run forever, so it gets only the first such message.
+            if message.due and any(job.delayed and _handler(job.envelope) == _handler(envelope) for job in ancestors):
+                continue
+            label = f"{parent.label}.{index + 1} ({envelope.target.name})"
+            self._enqueue(Job(label, envelope, ancestors, index, delayed, ahead))
 
     def _dequeue(self, entry: tuple[Job, int]) -> None:
         self._queued.remove(entry)
@@ -237,7 +259,7 @@ class Execution:
 
     def _deliver(self, job: Job, count: int, phrase: str) -> None:
         label = f"{job.label} (copy {len(job.deliveries) + 1})" if job.deliveries else job.label
-        attempt = Attempt(job=job, label=label, count=count)
+        attempt = Attempt(job=job, label=label, count=count, ahead=job.ahead)
         self.steps.append(Step(label, phrase))
         job.deliveries.append(attempt)
         self._running.insert(0, attempt)
@@ -252,9 +274,11 @@ class Execution:
         if error and not isinstance(error, TransientFailure) and not attempt.disturbed:
             self.steps.append(Step(attempt.label, f"raises {type(error).__name__}"))
             self._violation = Violation.of_exception(error)
-        elif failed and attempt.count == 1:  # only a value that cannot be stored is rejected as Failed without a retry
+        elif failed and attempt.count == 1 and not self._meets_expired_marker(attempt.job):
+            # Only these two are rejected as Failed without a retry. The second has the identity of its cause.
+            headline = "A handler writes a value that cannot be stored, or publishes a message that cannot run."
             self.steps.append(Step(attempt.label, "is rejected"))
-            self._violation = Violation("A handler writes a value that cannot be stored.", [failed[0].description])
+            self._violation = Violation(headline, [failed[0].description])
         elif error or any(isinstance(outcome, Busy) for outcome in attempt.outcomes):
             self.steps.append(Step(attempt.label, f"is abandoned ({type(error).__name__ if error else 'Busy'})"))
             attempt.retrying = True
@@ -263,6 +287,13 @@ class Execution:
         else:
             await self._gate(Call(CallKind.ACKNOWLEDGE, partial(asyncio.sleep, 0), partial(_ending, attempt)))
             self._end(attempt)
+
+    def _meets_expired_marker(self, job: Job) -> bool:
+        """Whether a message returns to its publisher so late that it may reuse its identity. No marker expires here."""
+        consumer = job.envelope.target.name
+        if not job.ancestors or (cause := job.ancestors[0].envelope).target.name != consumer:
+            return False
+        return self._sandbox.has_expired_markers(consumer, job.envelope.sent_at - cause.sent_at)
 
     async def _gate(self, call: Call) -> Any:
         attempt = INVOCATION.get()
@@ -322,6 +353,11 @@ class Execution:
         self._running.remove(attempt)
         for _, future in attempt.pending:
             future.cancel()
+
+
+def _handler(envelope: Envelope) -> tuple[str, str | None]:
+    """Identify the handler of a message by its consumer and subject."""
+    return envelope.target.name, envelope.input.subject if isinstance(envelope.input, Message) else None
 
 
 def _ending(attempt: Attempt) -> str:

@@ -1,6 +1,7 @@
 """Checks that every message of a run could be delivered and read, whether the test or the app sent it."""
 
 from collections.abc import Sequence
+from datetime import datetime
 
 from ...idempotency import Reason, Rejected
 from ..fakes.duplicate_detection import ADVICE, DuplicateDetection
@@ -34,13 +35,17 @@ def check_ids(jobs: Sequence[Job], detection: DuplicateDetection) -> None:
 
     A run delivers timers and delayed messages early, so the window is measured between their real times.
     """
-    for job in jobs:
-        first = (job, *job.ancestors)[-1].envelope
-        at = first.input.due if isinstance(first.input, Tick) and first.input.due else first.sent_at
-        for message in () if job.delayed else job.published:
-            is_dropped = not detection.accepts(message.destination, message.message_id, at, message)
+    for job in sorted(jobs, key=_real_time):
+        for message in job.published:
+            is_dropped = not detection.accepts(message.destination, message.message_id, _real_time(job), message)
             if is_dropped and (loss := detection.loss(message)):
                 raise Violation("A published message is lost.", [loss], ADVICE)
+
+
+def _real_time(job: Job) -> datetime:
+    first = (job, *job.ancestors)[-1].envelope
+    started = first.input.due if isinstance(first.input, Tick) and first.input.due else first.sent_at
+    return started + (job.envelope.sent_at - first.sent_at)
 
 
 def check_usable(jobs: Sequence[Job]) -> None:
