@@ -18,7 +18,6 @@ MEASUREMENTS = {
     "peers": "--messages 60 --rounds 11",
     "once": "--messages 30 --rounds 7",
     "messages": "--messages 60 --rounds 15",
-    "hub": "--rounds 15",
     "documents": "--rounds 7",
     "deployed": "--messages 100 --batches 10 --rounds 3",
     "traffic": "--messages 300 --rounds 2",
