@@ -41,7 +41,7 @@ async def stage(bench: RelayBench, number=0, *, length=0, account="1", owner=Non
     return await bench.unsent(account, document()["id"])
 
 
-async def test_a_message_for_another_app_costs_what_it_did_before_messages_were_kept(bench: RelayBench) -> None:
+async def test_a_message_for_another_app_is_marked_in_one_commit_without_its_content(bench: RelayBench) -> None:
     options = {"subject": "Shipped", "delay": timedelta(days=30), "owner": LONGEST_OWNER}
     entries = [await stage(bench, number, length=1_000, **options) for number in range(100)]
 
@@ -59,8 +59,9 @@ async def test_a_message_for_another_app_costs_what_it_did_before_messages_were_
         "stagedAt",
         "sentAt",
         "outboxDue",
+        "outboxSubject",
     }
-    assert len(json.dumps(stored)) == 304
+    assert len(json.dumps(stored)) == 332
     bench.clock.advance(7 * DAY)
     assert await bench.stored(entries[-1]) is None
 
@@ -120,12 +121,20 @@ async def test_a_delay_beyond_the_longest_time_to_live_is_marked(bench: RelayBen
 )
 async def test_100_marks_of_the_longest_messages_fit(bench: RelayBench, account: str, commits: int) -> None:
     options = {"length": MAX_KEPT_LENGTH, "account": account, "owner": LONGEST_OWNER, "delay": timedelta(days=1)}
+    options["subject"] = "\x01" * 200
     entries = [await stage(bench, number, message_id=f"{number:03}" + "\x01" * 125, **options) for number in range(100)]
 
     await relay_of(bench).relay(entries)
 
     assert bench.store.calls == ["commit"] * commits
     assert [kept_message(await bench.stored(entry)) for entry in entries] == [(each.message, True) for each in entries]
+
+
+@pytest.mark.parametrize(("subject", "kept"), [("s" * 100, "s" * 100), ("s" * 101, "s" * 99 + "…"), (None, None)])
+async def test_a_sent_message_keeps_the_start_of_its_subject(bench: RelayBench, subject, kept) -> None:
+    entry = await stage(bench, subject=subject)
+    await relay_of(bench, is_read_by_app=False).relay([entry])
+    assert (await bench.stored(entry)).get("outboxSubject") == kept
 
 
 async def test_the_marks_record_the_order_of_sending_across_partitions(bench: RelayBench) -> None:
