@@ -10,7 +10,7 @@ from typing import Any
 
 from ..diagnostics.mistakes import LikelyMistake
 from ..storage.store import Body, Document
-from .marker import FIELD
+from .marker import FIELD, REFERENCES
 from .tombstones import EARLIER, TOMBSTONE, Recreate, marker_field, recreate, retention_of
 
 EXPIRES_AT = "expiresAt"
@@ -34,7 +34,8 @@ def reuse_id(tombstone: Document, entity: Body, now: datetime) -> Recreate:
     if not marker_field(tombstone.body):
         return recreate(tombstone, entity)  # A latest state's tombstone has no marker to keep.
 
-    last = {name: value for name, value in marker_field(tombstone.body).items() if name not in (TOMBSTONE, EARLIER)}
+    left_out = (TOMBSTONE, EARLIER, REFERENCES)  # References would take the room of markers, which prevent duplicates.
+    last = {name: value for name, value in marker_field(tombstone.body).items() if name not in left_out}
     last[EXPIRES_AT] = (now + timedelta(seconds=retention_of(last))).isoformat()
 
     earlier = [last, *earlier_markers(tombstone.body, now)]
