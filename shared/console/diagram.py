@@ -67,7 +67,7 @@ def _receptions(start: Point, points: Sequence[Point]) -> list[Point]:
     """Return the points at which each other consumer or operator first handled the message published at `start`."""
     first: dict[int, Point] = {}
     for point in points:
-        if point.event.message_id == start.event.sends and point.x != start.x:
+        if start.event.sends in (point.event.message_id, point.event.receives) and point.x != start.x:
             first.setdefault(point.x, point)
     return list(first.values())
 

@@ -1,7 +1,7 @@
 """Runs the operator queries on Table storage, which has no secondary indexes: queries across partitions are scans."""
 
 import asyncio
-from collections.abc import AsyncGenerator, Collection
+from collections.abc import AsyncGenerator, Collection, Set
 from contextlib import aclosing
 from datetime import datetime
 from itertools import batched
@@ -11,7 +11,7 @@ from ...idempotency.ordering.backlog import AWAITED
 from ...stores.table_rows import FIRST_MARKER, MESSAGE_ID, NOT_BACKLOG, SCHEMA, VERSION, encode_key, row_key
 from ..errors import ServiceUnavailable
 from ..times import EARLIEST
-from .cosmos_queries import CosmosQueries, Stored
+from .cosmos_queries import CosmosQueries, Period, Stored
 
 _IDS_IN_A_FILTER = 13
 """The most ids in one query filter.
@@ -58,6 +58,18 @@ class TableQueries(CosmosQueries):
 
     async def by_message_id(self, message_id: str, limit: int) -> list[Stored]:
         return await self._newest(f"{MESSAGE_ID} eq '{encode_key(message_id)}'", limit)
+
+    async def referring_to(self, references: Set[str], within: str | Period) -> tuple[list[Stored], bool]:
+        """A table cannot sort by time, so every row of the partition or period is read."""
+        if not isinstance(within, str):
+            pages = self._scan("Timestamp ge @start and Timestamp le @end", start=within[0], end=within[1])
+        elif self._is_valid(within):
+            pages = self._scan(f"{self._in_partition(within)} and {NOT_BACKLOG}")
+        else:
+            return [], True
+
+        found = [stored async for page in pages for stored in page if stored.refers_to(references)]
+        return sorted(found, key=lambda stored: stored.written_at, reverse=True), True
 
     async def newest(self, partition: str, limit: int) -> list[Stored]:
         if not self._is_valid(partition):

@@ -32,6 +32,8 @@ class Event:
     """Empty for an event from the logs, which name no partition. Another partition can have the same message id."""
     is_listed: bool = field(default=False, repr=False)
     """Whether the message is still among the dead letters or the parked events."""
+    receives: str = field(default="", repr=False)
+    """The id under which the message was published, if `message_id` is its identity instead."""
 
     def __post_init__(self) -> None:
         object.__setattr__(self, "summary", shortened(self.summary or self.text))
