@@ -10,6 +10,7 @@ from shared.idempotency import Create, Replace, Unsent
 from shared.idempotency.outbox.stored_messages import MAX_KEPT_LENGTH
 from shared.operations.environment import cosmos_queries
 from shared.operations.failed_messages.identification import deliveries_when_sent
+from shared.stores.cosmos_paging import Query
 from tests.support.console import console  # noqa: F401
 
 APP = "tests.operations.orders_app:app"
@@ -192,12 +193,21 @@ async def test_a_search_that_stops_before_the_end_of_a_partition_says_so(hotel, 
     assert "were searched for its writers" in notes(json.loads((await hotel.cli("explain", "order-1", "--json")).out))
 
 
-async def test_a_writer_is_found_behind_a_page_of_newer_documents(hotel):
+async def test_a_large_partition_is_searched_page_by_page(hotel, monkeypatch):
     await hotel.deliver(body(), "placing", "steps")
     for start in range(0, 1_100, 100):
         fillers = [Create(f"filler-{n}", {"id": f"filler-{n}"}) for n in range(start, start + 100)]
         await hotel.services.runtime.stores["shops"].commit("north", fillers)
+    read_page, sizes = Query._page, []
+
+    async def counted(*arguments):
+        items = await read_page(*arguments)
+        sizes.append(len(items))
+        return items
+
+    monkeypatch.setattr(Query, "_page", counted)
     assert processed(await explained(hotel)) == [("placing", "north")]
+    assert max(sizes) == 1_000
 
 
 async def test_a_history_that_is_older_than_the_outbox_says_so(hotel):
