@@ -1,4 +1,4 @@
-"""Tests what `topology --predeploy` says about the entities and connections of plain and `once` functions."""
+"""Tests what `topology` says about the entities and connections of plain and `once` functions."""
 
 import json
 import re
@@ -262,6 +262,13 @@ def test_a_storage_queue_whose_name_cannot_be_in_the_template_gets_other_advice(
     start(function(f'queue_trigger("message", "{name}", "")'))
     [warning] = warnings({STORAGE: "shop", **deployed} if deployed else None)
     assert warning.endswith(ending)
+
+
+def test_a_missing_subscription_is_reported_before_anyone_deploys(start, cli):
+    start(function('service_bus_topic_trigger("message", "ServiceBusConnection", "events", "mail")'))
+
+    [warning] = cli("topology")[1]["warnings"]
+    assert "subscription 'mail' of topic 'events'" in warning
 
 
 def test_the_bicep_for_a_storage_queue_is_printed_on_a_line_of_its_own(start, capsys, monkeypatch):

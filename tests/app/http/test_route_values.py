@@ -147,7 +147,8 @@ async def test_no_value_gives_500_wherever_the_handler_uses_it(text):
         "find": lambda work, value: work.find({"code": int(value) if value.isdecimal() else value}),
         "create": lambda work, value: work.create({"id": value}),
         "store": lambda work, value: work.upsert({"id": "a", "code": int(value) if value.isdecimal() else value}),
-        "publish": lambda work, value: work.publish(events.message({"code": value * 100}, session_id=value)),
+        "session": lambda work, value: work.publish(events.message({}, session_id=value)),
+        "publish": lambda work, value: work.publish(events.message({"code": value * 100}, session_id="s")),
     }
 
     @app.on_http("shops/{shop}/{use}/{value}", publishes=[events], **options)

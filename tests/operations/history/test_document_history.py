@@ -225,7 +225,7 @@ async def test_a_history_that_is_older_than_the_outbox_says_so(hotel):
 async def test_a_latest_state_says_that_its_writers_leave_no_marker(hotel):
     await hotel.deliver(body(), "pricing", "prices")
     ran = await hotel.cli("explain", "order-1")
-    assert "No record found of a message that wrote a document" in ran.out
+    assert "no message that wrote it was found" in ran.out
     assert "latest_state=True leave no marker" in ran.out
 
 
