@@ -96,31 +96,35 @@ class Results:
 
     def __init__(self) -> None:
         self.ended: list[Result] = []
-        self._errors: dict[str | None, str] = {}
+        self._errors: dict[tuple[str, str | None], str] = {}
+        """By consumer and message id, because the steps of a timer's run can fail in different ways."""
+        self._last_errors: dict[str | None, str] = {}
 
     def add(self, fields: Mapping[str, str]) -> None:
         name = fields["consumer"]
+        id = fields.get("messageId")
+        earlier_error = self._errors.get((name, id))
+
         if fields.get("event") == "DeliveryEnded" and fields["outcome"] not in ("failed", "busy"):
             description = from_log(fields.get("description", ""), fields)
             detail = ": ".join(filter(None, (fields.get("reason"), description.summary)))
             if fields.get("reason") == Reason.UNCERTAIN:
-                detail += self._behind_doubt(name, description.code)
-            id, attempt_id = fields.get("messageId"), fields.get("attemptId")
-            self.ended.append(Result(fields["outcome"], name, detail, id, attempt_id=attempt_id))
-        elif "error" in fields and not _hides_cause(fields["error"], self._errors.get(name)):
-            self._errors[name] = fields["error"]
-
-    def _behind_doubt(self, consumer: str, code: Code) -> str:
-        """Return the sentences that name the error which left a call in doubt, and how to have such calls retried."""
-        error = self._errors.get(consumer)
-        cause = f" Last error: {error.rstrip('.')}." if error else ""
-        return f"{cause} {HONOUR_KEYS}" if code is Code.NO_LOOK_UP else cause
+                detail += _behind_doubt(earlier_error, description.code)
+            self.ended.append(Result(fields["outcome"], name, detail, id, attempt_id=fields.get("attemptId")))
+        elif "error" in fields and not _hides_cause(fields["error"], earlier_error):
+            self._errors[name, id] = self._last_errors[name] = fields["error"]
 
     def pending(self, consumer: str | None, host: str = "dev") -> Result:
         """`host` is the command that runs the app."""
-        error = self._errors.get(consumer)
+        error = self._last_errors.get(consumer)
         cause = f"Retrying after {error.rstrip('.')}. " if error else ""
         return Result("pending", consumer, f"{cause}See the output of {host}.")
+
+
+def _behind_doubt(error: str | None, code: Code) -> str:
+    """Return the sentences that name the error which left a call in doubt, and how to have such calls retried."""
+    cause = f" Last error: {error.rstrip('.')}." if error else ""
+    return f"{cause} {HONOUR_KEYS}" if code is Code.NO_LOOK_UP else cause
 
 
 def _hides_cause(error: str, earlier: str | None) -> bool:
