@@ -104,8 +104,6 @@ class Operator:
             await self._discard("dead-letters", replaced)
             if replaced == messages:
                 return
-            if owner.endswith("-poison"):
-                await asyncio.sleep(1)  # A command leaves a message of the current second, by Azurite's real clock.
 
         accepting = step_with("--accept-risk", step)
         ran = await self._run(arguments, code=1 if accepting else 0)
@@ -149,6 +147,8 @@ class Operator:
             await self._run(for_names(step_with("discard", shown["next_step"]), names))
 
     async def _list(self, command, owner, *filters):
+        if owner.endswith("-poison"):
+            await asyncio.sleep(1)  # A later command would leave a message of its own second, by Azurite's real clock.
         return (await self._cli.json(command, "list", "--consumer", owner, *filters, "--limit", 1_000))["messages"]
 
     async def _run(self, arguments, code=0):
