@@ -126,7 +126,10 @@ ALLOWED = [
     ),
 ]
 
-NEVER_SET = {"rejection": "None of the app's functions sees a message that has one."}
+NEVER_SET = {
+    "rejection": "None of the app's functions sees a message that has one.",
+    "declared_caller": "Only an HTTP request has one, and no command sends a request again.",
+}
 
 
 @dataclass
