@@ -58,13 +58,13 @@ async def until_gone(pids: list[int]) -> None:
 
 
 def _exists(pid: int) -> bool:
+    status = Path(f"/proc/{pid}/stat")
     try:
         os.kill(pid, 0)
-    except ProcessLookupError:
+        # In a container nobody may reap orphans: a zombie is gone for our purpose.
+        return not (status.exists() and status.read_text().rpartition(")")[2].split()[0] == "Z")
+    except (ProcessLookupError, FileNotFoundError):  # It can also end between these calls.
         return False
-    # In a container nobody may reap orphans: a zombie is gone for our purpose.
-    status = Path(f"/proc/{pid}/stat")
-    return not (status.exists() and status.read_text().rpartition(")")[2].split()[0] == "Z")
 
 
 async def test_closing_the_pipe_ends_the_command_and_its_children() -> None:
