@@ -40,7 +40,8 @@ class Hold(BaseModel, validate_assignment=True):
 
 def signed_in(request: func.HttpRequest) -> str | None:
     """Any client can send this header, unless App Service authentication is turned on."""
-    return request.headers.get("X-MS-CLIENT-PRINCIPAL-ID")
+    user: str | None = request.headers.get("X-MS-CLIENT-PRINCIPAL-ID")
+    return user
 
 
 async def own_hold(hold_id: str, work: UnitOfWork) -> Hold:

@@ -204,7 +204,7 @@ def test_the_log_of_requests_keeps_the_last_and_counts_all() -> None:
     """Entries go when there are too many of them; the totals do not forget."""
     journal = Journal(kept=3)
     for n in range(10):
-        journal.record(RequestSummary("Read" if n % 2 else "Batch", True, "orders", ["1"], 1), 200, 0, 1.0, True)
+        journal.record(RequestSummary("Read" if n % 2 else "Batch", True, "orders", ["1"], 1), 200, 0, 1.0, "", True)
     log = journal.as_json("orders")
     assert [entry["n"] for entry in log["requests"]] == [8, 9, 10]
     assert log["totals"] == {"Batch": 5, "Read": 5}
