@@ -124,3 +124,13 @@ def test_the_newest_dependencies_are_tested_weekly_and_for_each_change():
     assert re.fullmatch(r"\d+ \d+ \* \* \d", schedule["cron"])
     assert {"pull_request", "push"} <= triggers.keys()
     assert {"run": "make test-newest"} in newest["jobs"]["newest"]["steps"]
+
+
+@pytest.mark.parametrize("script", [".ci/oldest", ".ci/newest"])
+def test_the_scripts_for_other_versions_name_only_tests_that_exist(script):
+    patterns = re.findall(r"tests/[\w/.,{}]+", (ROOT / script).read_text())
+    command = ["bash", "-c", f"echo {' '.join(patterns)}"]  # The shell expands the braces.
+    paths = subprocess.check_output(command, text=True).split()  # noqa: S603
+
+    assert paths
+    assert [path for path in paths if not (ROOT / path).exists()] == []
