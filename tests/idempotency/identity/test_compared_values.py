@@ -59,8 +59,11 @@ def test_a_set_is_sorted(holder: Any) -> None:
 
 
 def test_an_unknown_type_is_named_without_its_value() -> None:
-    with pytest.raises(TypeError, match=r"^A value of type complex has no JSON form$"):
+    with pytest.raises(TypeError) as raised:
         canonical_json([Box(4111j)])
+
+    # `match=` would also see the notes that `json` adds from Python 3.14 on.
+    assert str(raised.value) == "A value of type complex has no JSON form"
 
 
 def test_the_error_of_a_model_is_not_quoted() -> None:
