@@ -1,14 +1,10 @@
-"""Runs `outbox export` and `purge_copies` on the data of version 0.15.0, and on the first kept messages.
-
-kept_messages.jsonl has the documents of `write_kept_messages`, because no release has recorded them yet.
-"""
+"""Runs `outbox export` on the data of version 0.16.0, and `purge_copies` on that of version 0.15.0."""
 
 import json
 from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 
 import pytest
-from azure.cosmos.aio import CosmosClient
 
 from shared.app.wiring.purging import purge_copies
 from shared.operations.audit.trail import find_actions
@@ -16,27 +12,22 @@ from shared.operations.environment.services import Services
 from shared.operations.environment.target import Target
 from tests.cli.conftest import requirements_check  # noqa: F401
 from tests.compat.program import START
-from tests.compat.recorded import HERE
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 EXPORT = ("outbox", "export", "reminders", "lost.jsonl", "--since", START.isoformat())
 SENT_BY_THE_RELEASE = "22273f5ca8cb3abe32f229922f7197ce04ad0144"
 
 
-async def test_a_kept_message_is_exported_and_the_other_sent_ones_are_named(release_a3c08d3e, command, tmp_path):
-    async with CosmosClient.from_connection_string(release_a3c08d3e.settings["CosmosConnection"]) as client:
-        for _, container, document in map(json.loads, (HERE / "kept_messages.jsonl").read_text().splitlines()):
-            await client.get_database_client("retail").get_container_client(container).create_item(document)
-
-    report = await command(release_a3c08d3e, *EXPORT, "--app", "tests.compat.reminders_app:app", expected_code=1)
+async def test_a_kept_message_is_exported_and_the_other_sent_ones_are_named(release_66d301e7, command, tmp_path):
+    report = await command(release_66d301e7, *EXPORT, "--app", "tests.compat.reminders_app:app", expected_code=1)
 
     entries = map(json.loads, (tmp_path / "lost.jsonl").read_text().splitlines())
-    assert [(entry["messageId"], entry.get("subject"), entry.get("bodyText")) for entry in entries] == [
-        ("small", "Due", '{"order":"reminded"}'),
-        ("large", "Due", None),
-        (SENT_BY_THE_RELEASE, None, None),
-    ]
-    assert [message["message_id"] for message in report["without_body"]] == ["large", SENT_BY_THE_RELEASE]
+    assert {entry["messageId"]: (entry.get("subject"), entry.get("bodyText")) for entry in entries} == {
+        "small": ("Due", '{"order":"reminded"}'),
+        "large": ("Due", None),
+        SENT_BY_THE_RELEASE: (None, None),
+    }
+    assert {message["message_id"] for message in report["without_body"]} == {"large", SENT_BY_THE_RELEASE}
 
 
 async def test_the_descriptions_that_an_earlier_purge_has_left_are_purged(release_a3c08d3e):

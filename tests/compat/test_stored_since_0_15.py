@@ -144,7 +144,9 @@ async def test_a_helpers_default_fingerprint_is_not_compared(release_a3c08d3e, m
     assert await OnceApp("processed again").mail({"id": "finished", "to": "another address"}) == "recorded"
 
 
-async def test_the_once_key_of_a_function_with_a_trigger_keeps_its_default_fingerprint(once):
+async def test_the_once_key_of_a_function_with_a_trigger_keeps_its_default_fingerprint(release_a3c08d3e, monkeypatch):
+    monkeypatch.setenv("AzureWebJobsStorage", release_a3c08d3e.settings["AzureWebJobsStorage"])
+    once = OnceApp("processed again")
     give_trigger(once.app, once.mail)
     assert await once.mail({"id": "finished"}) == "recorded"
 
