@@ -61,7 +61,7 @@ class Monitor:
                 f"ApplicationId={APPLICATION_ID};QueryEndpoint={endpoint}"
             ),
             "PYTHON_APPLICATIONINSIGHTS_ENABLE_TELEMETRY": "true",
-            "OTEL_PYTHON_DISABLED_INSTRUMENTATIONS": "azure_sdk,django,requests,urllib,urllib3",
+            "OTEL_PYTHON_DISABLED_INSTRUMENTATIONS": "azure_sdk,django,httpx,httpx2,requests,urllib,urllib3",
             "IDEMPOTENCY_LOG_EVERY_EVENT": "true",
             "OTEL_TRACES_SAMPLER": "always_on",
             "OTEL_METRIC_EXPORT_INTERVAL": milliseconds,
