@@ -1,6 +1,6 @@
-"""Keeps the marker inside an entity or a tombstone when a handler overwrites that document without reading it."""
+"""Keeps what the library has stored in a document when a handler overwrites that document without reading it."""
 
-from ..documents.ids import is_outbox_id
+from ..documents.ids import belongs_to_library, is_bookkeeping, is_outbox_id
 from ..documents.reads import Reads
 from ..storage.store import Create, Document, Operation, Replace, Upsert
 from .tombstones import marker_field, recreate
@@ -9,7 +9,8 @@ from .tombstones import marker_field, recreate
 async def keeping_markers(operations: list[Operation], reads: Reads) -> list[Operation]:
     """Read the documents that would be overwritten unseen, and make those writes conditional on what is stored.
 
-    Otherwise an `upsert` without a read would erase the marker that an entity or its tombstone holds.
+    Otherwise an `upsert` without a read would erase the marker that an entity or its tombstone holds. Raises
+    `UnstorableValue` if it would replace a version counter or a session's document.
     """
     blind = {write.id: write for write in operations if isinstance(write, Upsert) and not is_outbox_id(write.id)}
     if not blind:
@@ -23,6 +24,8 @@ def _over(stored: Document | None, upsert: Upsert) -> Operation:
     """Return an upsert as a write that is conditional on the stored document, and keeps its marker."""
     if stored is None:
         return Create(upsert.id, upsert.body)
+    if is_bookkeeping(upsert.id, stored.body):
+        raise belongs_to_library(upsert.id)
     if marker_field(stored.body):
         return recreate(stored, upsert.body)
     return Replace(upsert.id, upsert.body, stored.etag)

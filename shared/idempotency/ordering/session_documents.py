@@ -36,6 +36,7 @@ from dataclasses import dataclass, replace
 from datetime import datetime
 from typing import Any
 
+from ..documents.ids import if_bookkeeping
 from ..documents.unit_of_work import UnitOfWork
 from ..identity.delivery import Delivery
 from ..storage.store import Body, Store
@@ -80,12 +81,17 @@ def lists_for(address: Address) -> list[Address]:
 
 def list_of(document: Body | None) -> list[Entry]:
     """Return the field `awaited` of a session document, without the roster."""
-    return [entry for entry in document[AWAITED] if _SESSIONS not in entry] if document else []
+    return [entry for entry in _awaited(document) if _SESSIONS not in entry]
 
 
 def roster_of(document: Body | None) -> list[str]:
     """Return the ids of the blocked sessions that a partition's document names."""
-    return [id for entry in document[AWAITED] for id in entry.get(_SESSIONS, ())] if document else []
+    return [id for entry in _awaited(document) for id in entry.get(_SESSIONS, ())]
+
+
+def _awaited(document: Body | None) -> list[Any]:
+    own = if_bookkeeping(document)
+    return own[AWAITED] if own else []
 
 
 def blocked_lists(partition: Address, document: Body | None) -> list[Address]:
@@ -99,7 +105,7 @@ class SessionDocument:
 
     def __init__(self, address: Address, stored: Body | None, get: Get) -> None:
         empty: Body = {"id": address.id, "type": "line", "consumer": address.consumer, AWAITED: [], PASSED_OVER: []}
-        self._before = stored or empty
+        self._before = if_bookkeeping(stored) or empty
         self.address = address
         self.fields: dict[str, Any] = dict(self._before)
         self.backlog = Backlog(address, list_of(stored), get)
