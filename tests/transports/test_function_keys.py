@@ -4,6 +4,8 @@ import asyncio
 from datetime import timedelta
 
 import pytest
+from hypothesis import given
+from hypothesis import strategies as st
 
 from shared.app import DeclarationError, IdempotentApp, Topology
 from shared.idempotency import Delete, Doubtful, Effect, Ignore, NotPerformed, Refused
@@ -255,3 +257,19 @@ async def test_a_header_is_found_as_it_was_declared():
 
     assert (await post(harness, "old", headers={"X-CURRENCY": "EUR"})).status_code == 200
     assert (await post(harness, "old", headers={"x-currency": "USD"})).status_code == 422
+
+
+PLACES_OF_KEY = st.sampled_from(["header", "code", "Code", "CODE"])
+
+
+@given(PLACES_OF_KEY, PLACES_OF_KEY, st.sampled_from(["first", "second"]))
+async def test_a_function_key_names_its_client_wherever_the_host_accepts_it(first_place, second_place, second_key):
+    harness = Harness(app_for())
+
+    def send(place, key):
+        query, headers = ("", {"x-functions-key": key}) if place == "header" else (f"&{place}={key}", {})
+        return harness.request("POST", f"orders?page=1{query}", ORDER, idempotency_key="k", headers=headers)
+
+    await send(first_place, "first")
+    retry = await send(second_place, second_key)
+    assert (retry.status_code, await total(harness)) == (200 if second_key == "first" else 409, 700)

@@ -89,9 +89,11 @@ class Delivery(_KeepsParsed):
     system_properties: Mapping[str, Property] = field(default_factory=_no_properties, repr=False)
     """The properties that the broker or IoT Hub set, by AMQP name, such as `iothub-connection-device-id`."""
     headers: Mapping[str, str] = field(default_factory=dict, repr=False)
-    """The HTTP headers that the consumer declares. A name can be looked up in any case."""
+    """The HTTP headers that the consumer declares. A name can be looked up in any case. On a route, looking up
+    another header raises `LikelyMistake`."""
     query: Mapping[str, tuple[str, ...]] = field(default_factory=dict, repr=False)
-    """The values of each parameter of the query string, without credentials."""
+    """The values of each parameter of the query string, without credentials. Looking one of those up raises
+    `LikelyMistake`."""
     attributes: Mapping[str, str] = field(default_factory=lambda: NO_ATTRIBUTES, repr=False, compare=False)
     """The attributes of a CloudEvent or an Event Grid event, including extensions. Empty for any other message.
 
@@ -104,6 +106,8 @@ class Delivery(_KeepsParsed):
 
     Each entry holds the deliveries of one release. If that release processed all of them, this delivery is a duplicate.
     """
+    has_current_marker: bool = field(default=False, repr=False, compare=False)
+    """For a delivery in `legacy`, whether its release wrote markers of the current identity version."""
     resend_of: tuple[str, str] | None = field(default=None, repr=False, compare=False)
     """The values of the properties `originalSource` and `originalMessageId`, if they differ from this delivery's own.
 
