@@ -1,6 +1,7 @@
 """Tests the refusal of a decorator above `@app.on_*`."""
 
 import sys
+import textwrap
 from types import ModuleType
 
 import pytest
@@ -34,6 +35,17 @@ def renaming(handler):
     wrapper.__name__ = handler.__name__
     return wrapper
 
+class Checked:
+    def __init__(self, handler):
+        self.handler = handler
+    async def __call__(self, message, work): ...
+
+class Slotted:
+    __slots__ = ("handlers",)
+    def __init__(self, handler):
+        self.handlers = (handler,)
+    async def __call__(self, message, work): ...
+
 class Proxy:
     def __call__(self): ...
     def __getattr__(self, name):
@@ -48,6 +60,10 @@ WRONG = {
     "two above, one without wraps": ["@wrapping", "@bare", "@queue('a')", PAY],
     "above and below": ["@wrapping", "@queue('a')", "@wrapping", PAY],
     "a second message type": ["@queue('a', subject='R')", OTHER, "@wrapping", "@queue('a', subject='P')", PAY],
+    "an object": ["@Checked", "@queue('a')", PAY],
+    "an object with slots": ["@Slotted", "@queue('a')", PAY],
+    "a built-in object": ["@functools.partial", "@queue('a')", PAY],
+    "an object above a function": ["@Checked", "@bare", "@queue('a')", PAY],
     "on a blueprint": ["b = IdempotentBlueprint()", "@wrapping", "@queue('a', b)", PAY, "app.register_functions(b)"],
 }
 CORRECT = {
@@ -69,24 +85,33 @@ CORRECT = {
     "the name of another function's wrapper": ["@queue('a')", PAY, OTHER, "pay = bare(refund)"],
     "the name of a later value": ["@queue('a')", PAY, "pay = app.topic('payments')"],
     "the name of a proxy": ["@queue('a')", PAY, "pay = Proxy()"],
+    "a static method": ["@staticmethod", "@queue('a')", PAY],
+    "the name of an object for another function": ["@queue('a')", PAY, OTHER, "pay = Checked(refund)"],
+    "the name of a class that has the handler": ["@queue('a')", PAY, "pay = type('Pay', (), {'run': pay})"],
     "a partial": [PAY, "queue('a', function_name='x')(functools.partial(pay))"],
     "a loop": ["for name in 'ab':", "  @queue(name, function_name=name)", "  @wrapping", f"  {PAY}"],
 }
 
 
-def index(lines, monkeypatch):
+SCOPES = {"module": "{}", "function": "def create():\n{}\ncreate()", "class": "class Handlers:\n{}"}
+
+
+def index(lines, scope, monkeypatch):
+    source = SCOPES[scope].format(textwrap.indent("\n".join(lines), "" if scope == "module" else "  "))
     module = ModuleType("decorated_app")
     monkeypatch.setitem(sys.modules, module.__name__, module)
-    exec(APP + "\n".join(lines), vars(module))  # noqa: S102
+    exec(APP + source, vars(module))  # noqa: S102
     return module.app.get_functions()
 
 
+@pytest.mark.parametrize("scope", SCOPES)
 @pytest.mark.parametrize("lines", WRONG.values(), ids=WRONG)
-def test_a_decorator_above_is_refused(lines, monkeypatch):
+def test_a_decorator_above_is_refused(lines, scope, monkeypatch):
     with pytest.raises(DeclarationError, match=r"^pay: A decorator above @app.on_queue never runs.* Move it below"):
-        index(lines, monkeypatch)
+        index(lines, scope, monkeypatch)
 
 
+@pytest.mark.parametrize("scope", SCOPES)
 @pytest.mark.parametrize("lines", CORRECT.values(), ids=CORRECT)
-def test_a_correct_program_is_accepted(lines, monkeypatch):
-    assert index(lines, monkeypatch)
+def test_a_correct_program_is_accepted(lines, scope, monkeypatch):
+    assert index(lines, scope, monkeypatch)
