@@ -1,6 +1,17 @@
-"""How the Functions host passes a request's headers and query string to a function."""
+"""How the Functions host passes a request's URL, headers and query string to a function."""
 
+import re
 from collections.abc import Iterable
+from urllib.parse import quote, unquote
+
+_ENCODED_SLASH = re.compile("%(2F)", re.IGNORECASE)
+_BARE_PERCENT_SIGN = re.compile("%(?![0-9A-F]{2})", re.IGNORECASE)
+
+
+def path_in_url(sent: str) -> str:
+    """Return the path in `request.url`. The host decodes it, except for %2F, and encodes what a path cannot hold."""
+    decoded = unquote(_ENCODED_SLASH.sub(r"%25\1", sent), errors="surrogateescape")
+    return quote(_BARE_PERCENT_SIGN.sub("%25", decoded), safe="%/!$&'()*+,;=:@", errors="surrogateescape")
 
 
 def joined(pairs: Iterable[tuple[str, str]]) -> dict[str, str]:

@@ -3,7 +3,7 @@
 import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
-from itertools import pairwise
+from itertools import pairwise, zip_longest
 from typing import Any, NamedTuple
 
 _TOKEN = re.compile(r"(?P<literal>(?:[^{}/]|\{\{|\}\})++)|\{(?P<parameter>(?:[^{}]|\{\{|\}\})*+)\}|(?P<other>.)", re.S)
@@ -30,6 +30,8 @@ _ARGUMENT_COUNTS = {
     "length": (1, 2),
     "range": (2,),
 }
+_INEXACT = ("regex", "datetime")
+"""The constraints that accept more here than in .NET."""
 _RESERVED = ("admin", "runtime")
 
 type _Constraint = Callable[[str], object]
@@ -64,13 +66,44 @@ class Route:
         shares_method = not self.methods or not other.methods or bool(self.methods & other.methods)
         return shares_method and self.text.strip("/").lower() == other.text.strip("/").lower()
 
+    def hides(self, later: "Route") -> bool:
+        """Whether this route is certain to match every request of another, apart from a webhook's handshake.
+
+        Both must be valid. Each segment is judged by itself, so a route that is hidden in a subtler way is missed.
+        """
+        needed = later.methods - {"OPTIONS"} or later.methods
+        if self.methods and not (needed and needed <= self.methods):
+            return False
+
+        for segment, other in zip_longest(_segments(self.text), _segments(later.text), fillvalue=()):
+            if any(isinstance(part, Parameter) and part.is_catch_all and not part.constraints for part in segment):
+                return True
+            if not _covers(segment, other):
+                return False
+        return True
+
+
+def host_order(function_name: str) -> str:
+    """Return the sort key of a function. The host takes the first route that matches, and not the most specific."""
+    return function_name.upper()
+
 
 class Parameter(NamedTuple):
     name: str
-    constraints: Sequence[_Constraint]
+    constraints: Mapping[str, _Constraint]
+    """By their text."""
     default: str | None
     is_catch_all: bool
     is_optional: bool
+
+    @property
+    def may_be_absent(self) -> bool:
+        return self.is_catch_all or self.is_optional or self.default is not None
+
+    @property
+    def accepts_absence(self) -> bool:
+        """A constraint also judges a default, and an empty catch-all."""
+        return self.is_optional or (self.may_be_absent and not self.constraints)
 
 
 class Template(NamedTuple):
@@ -78,19 +111,16 @@ class Template(NamedTuple):
     pattern: str
     """A regular expression with one group for each parameter."""
 
-    def match(self, path: str, decode: Callable[[str], str] = str) -> dict[str, str] | None:
-        """Return the route values for a path that starts with a slash, or None if the template does not match it.
-
-        `decode` converts each value in the path before its constraints are checked.
-        """
+    def match(self, path: str) -> dict[str, str] | None:
+        """Return the route values for a decoded path that starts with a slash, or None if it does not match."""
         found = re.fullmatch(self.pattern, path, re.IGNORECASE)
         if not found:
             return None
         values = {}
         for parameter, given in zip(self.parameters, found.groups(), strict=True):
-            value = decode(given) if given else parameter.default
+            value = given or parameter.default
             is_checked = value or not parameter.is_optional
-            if is_checked and not all(accepts(value or "") for accepts in parameter.constraints):
+            if is_checked and not all(accepts(value or "") for accepts in parameter.constraints.values()):
                 return None
             if value is not None:
                 values[parameter.name] = value
@@ -106,6 +136,26 @@ def parse_template(text: str) -> Template:
     if len({each.name.lower() for each in parameters}) < len(parameters):
         raise InvalidRoute("Two parameters have the same name, ignoring case. Rename one.")
     return Template(parameters, _pattern(segments))
+
+
+def _covers(segment: Sequence[str | Parameter], other: Sequence[str | Parameter]) -> bool:
+    """Whether one segment is certain to accept all that another does. An empty one stands for a missing segment."""
+    match segment, other:
+        case [Parameter() as own], []:
+            return own.accepts_absence
+        case [Parameter() as own], [str() as literal]:
+            rules = own.constraints.items()
+            return all(not text.lower().startswith(_INEXACT) and accepts(literal) for text, accepts in rules)
+        case [Parameter() as own], [Parameter() as theirs]:
+            has_room = own.accepts_absence or not theirs.may_be_absent
+            return has_room and not theirs.is_catch_all and own.constraints.keys() <= theirs.constraints.keys()
+        case [Parameter() as own], _:
+            return not own.constraints
+    return list(map(_without_name, segment)) == list(map(_without_name, other))
+
+
+def _without_name(part: str | Parameter) -> object:
+    return part.lower() if isinstance(part, str) else (set(part.constraints), part.is_optional)
 
 
 def _segments(template: str) -> Iterator[list[str | Parameter]]:
@@ -148,11 +198,11 @@ def _parameter(text: str) -> Parameter:
     found = _PARAMETER.fullmatch(text)
     if not found or not re.fullmatch(r"[^{}/?*]+", found["name"]):
         raise InvalidRoute("A parameter needs a name without any of { } / ? *.")
-    rest, constraints = found["rest"] or "", []
+    rest, constraints = found["rest"] or "", {}
     while constraint := _CONSTRAINT.match(rest):
         rest = rest[constraint.end() :]
         if constraint[1]:
-            constraints.append(_constraint(constraint[1]))
+            constraints[constraint[1]] = _constraint(constraint[1])
     if found["optional"] and (found["stars"] or rest):
         raise InvalidRoute("A catch-all parameter, or one with a default, is already optional. Remove the ?.")
     default = rest.removeprefix("=") if rest else None
@@ -211,7 +261,7 @@ def _pattern(segments: Sequence[Sequence[str | Parameter]]) -> str:
             case [Parameter(is_catch_all=True)]:
                 pieces = ["(.*)"]
             case [Parameter() as only]:
-                may_be_absent &= only.is_optional or only.default is not None
+                may_be_absent &= only.may_be_absent
             case [*_, Parameter(), ".", Parameter(is_optional=True)]:
                 pieces[-3:] = [r"([^/]+?)(?:\.([^/.]+))?"]
                 may_be_absent = False

@@ -63,7 +63,9 @@ async def test_harness_matches_paths_as_dotnet_does(route, path, values):
 @pytest.mark.parametrize(
     ("route", "path", "values"),
     [
-        ("a/{x}", "api/a/b%2Fc%2520", {"x": "b/c%20"}),
+        ("a/{x}", "api/a/b%2520", {"x": "b%20"}),
+        ("a/{x}", "api/a/b%2Fc", None),
+        ("a/{x}/{y}", "api/a/b%2fc", {"x": "b", "y": "c"}),
         ("a/{x:length(3)}", "a/b%20c", {"x": "b c"}),
         ("a/{x:nonfile}", "a/b%0Ac", {"x": "b\nc"}),
         ("api/{x}", "/api/1", {"x": "1"}),

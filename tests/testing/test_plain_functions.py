@@ -9,7 +9,7 @@ import azure.functions as func
 import pytest
 from idempotent_consumers import Duplicate, Processed
 from idempotent_consumers.app import Topology
-from idempotent_consumers.testing import Harness, LikelyMistakeWarning, Request, verify
+from idempotent_consumers.testing import Harness, Request, verify
 
 from .apps import bank, body, deposit
 
@@ -74,34 +74,14 @@ async def test_the_method_and_constraints_choose_the_route():
             await harness.request(method, path)
 
 
-@pytest.mark.parametrize("other", ["items/{id}", "{*path}"])
-async def test_a_path_that_matches_two_plain_routes_is_refused(other):
-    app, _ = bank()
-    route(app, echo, "items/new")
-    route(app, echo, other, name="other")
-
-    with pytest.raises(LookupError, match="takes the first match"):
-        await Harness(app).request("GET", "items/new")
-
-
-async def test_a_generated_route_wins_over_a_catch_all_with_a_warning():
+async def test_a_generated_route_and_a_plain_one_take_turns_by_their_functions_names():
     app, options = bank()
-    app.on_http("deposits", **options)(deposit)
+    app.on_http("deposits", name="savings", function_name="add", **options)(deposit)
     route(app, echo, "{*path}")
     harness = Harness(app)
 
-    with pytest.warns(LikelyMistakeWarning, match="takes the first match"):
-        assert (await harness.request("POST", "deposits", body(5))).json() == 5
+    assert (await harness.request("POST", "deposits", body(5))).json() == 5
     assert (await harness.request("POST", "a/b")).json()[1] == {"path": "a/b"}
-
-
-async def test_a_plain_route_that_a_generated_one_can_hide_is_refused():
-    app, options = bank()
-    app.on_http("accounts/{account}", **options)(deposit)
-    route(app, echo, "accounts/search")
-
-    with pytest.raises(LookupError, match="takes the first match"):
-        await Harness(app).request("POST", "accounts/search")
 
 
 async def test_a_once_route_replays_its_response():

@@ -77,7 +77,7 @@ def test_every_kind_of_route_is_checked_before_and_after_indexing():
     add_plain(app, "admin_report", app.route())
     add_plain(app, "echo", app.route("echo/{req}"))
     add_plain(app, "fine", app.route("orders/admin/{request}"))
-    names = ["admin_report", "echo", "suspect", "hook", "get_profile", "put_profile", "health", "openapi"]
+    names = ["admin_report", "echo", "get_profile", "health", "hook", "openapi", "put_profile", "suspect"]
     before = host_problems(app, {})
     assert [each.function for each in before] == names
     app.get_functions()
@@ -86,7 +86,7 @@ def test_every_kind_of_route_is_checked_before_and_after_indexing():
 
 @pytest.mark.parametrize(
     ("route", "methods", "conflicts"),
-    [("Orders/", ["POST"], True), ("orders", None, True), ("orders", ["GET"], False), ("orders/{id?}", None, False)],
+    [("Orders/", ["POST"], True), ("orders", None, True), ("orders", ["GET"], False), ("orders/{id}", None, False)],
 )
 def test_routes_conflict_if_their_text_and_a_method_are_equal(route, methods, conflicts):
     app = with_route("orders")
@@ -128,7 +128,7 @@ def test_the_schedules_of_plain_functions_are_checked_too():
     app = with_timer("*/10 * * * * *")
     for name, schedule in {"often": "* * * * * *", "never": "often", "rarely": "300", "always": "00:00:00"}.items():
         add_plain(app, name, app.timer_trigger("req", schedule))
-    assert found(app) == ["never", "rarely", "always"]
+    assert found(app) == ["always", "never", "rarely"]
 
 
 @pytest.mark.parametrize(
@@ -163,7 +163,7 @@ def test_a_blueprint_on_a_plain_app_is_checked(caplog):
     app.register_functions(with_route("admin/blueprint", IdempotentBlueprint(database="bank", strict=False)))
     assert "suspect: The route 'admin/blueprint'" in caplog.text
     add_plain(app, "plain", app.route("a/{x"))
-    assert found(app) == ["suspect", "plain"]
+    assert found(app) == ["plain", "suspect"]
 
 
 def test_checking_leaves_a_plain_function_its_default_route_and_authorization():

@@ -54,7 +54,7 @@ def test_a_harness_refuses_it(functions):
 
 
 def test_a_plain_route_that_takes_a_consumers_route_stops_the_app():
-    with pytest.raises(DeclarationError, match="conflicts with that of plain0"):
+    with pytest.raises(DeclarationError, match="plain0: The route 'orders' conflicts with that of add_order"):
         shop(("route", route("orders"))).get_functions()
 
 

@@ -99,7 +99,7 @@ def add_fastapi(app):
         api.api_route(f"/api/{name}/{{wallet}}", methods=METHODS)(route)
 
     @app.route("{*path}")
-    async def fastapi(req: func.HttpRequest) -> func.HttpResponse:
+    async def web(req: func.HttpRequest) -> func.HttpResponse:
         return await func.AsgiMiddleware(api).handle_async(req)
 
 

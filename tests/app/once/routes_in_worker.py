@@ -88,7 +88,7 @@ class Host:
         return response.status_code, response.json()
 
     def _invocation(self, invocation_id, route, target, sent):
-        function = self.functions.get(route) or self.functions["fastapi"]
+        function = self.functions.get(route) or self.functions["web"]
         headers = {**sent.headers, "content-length": str(len(sent.body))}
         body = wire.TypedData(binary=b"" if self.streams_url else sent.body)
         query = dict(parse_qsl(sent.query))

@@ -738,18 +738,6 @@ async def test_the_harness_refuses_the_old_name_of_a_source():
         await harness.send("accounts", BODY)
 
 
-async def test_the_harness_refuses_a_request_that_matches_two_routes():
-    app = new_app()
-    accounts = app.container("accounts", partition_key="/account")
-    app.on_http("accounts/{id}", container=accounts, partition="account")(deposited)
-    app.on_http("accounts/fees", container=accounts, partition="account")(withdrawn)
-    harness = Harness(app)
-
-    assert (await harness.request("POST", "accounts/a", BODY)).status_code == 200
-    with pytest.raises(LookupError, match="first match"):
-        await harness.request("POST", "accounts/fees", BODY)
-
-
 def test_a_further_handler_of_a_source_does_not_rebuild_the_others(monkeypatch):
     built = []
     monkeypatch.setattr(Handler, "check", lambda handler, _consumer: built.append(handler))
