@@ -106,7 +106,7 @@ def _selector(consumer: ConsumerDeclaration, given: Any, digest: Digest) -> str:
         case str() if given in consumer.route_parameters:
             return f"route parameter {earlier_parameters(consumer)[given]!r}{_route_type(consumer, given, digest)}"
         case str():
-            described = " or ".join(dict.fromkeys(_field(consumer.message_type, given.split("."), digest)))
+            described = describe_field(consumer.message_type, given, digest)
             parse = consumer.options.parse
             return f"field {described}" + (f" after parse= {digest(parse)}" if parse else "")
         case Selector():
@@ -121,6 +121,11 @@ def _route_type(consumer: ConsumerDeclaration, name: str, digest: Digest) -> str
     value = consumer.route_values.get(name)
     described = _type(value.annotation, digest) if value else "str"
     return "" if described in ("str", "any JSON value") else f": {described}"
+
+
+def describe_field(message_type: Any, path: str, digest: Digest = code_digest) -> str:
+    """Describe where the JSON has a field, and all that converts it, as in `order.ref: UUID`."""
+    return " or ".join(dict.fromkeys(_field(message_type, path.split("."), digest)))
 
 
 def _field(annotation: Any, path: list[str], digest: Digest) -> Iterator[str]:

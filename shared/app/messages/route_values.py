@@ -50,6 +50,6 @@ class RouteValue:
         return value
 
     def key_text(self, delivery: Delivery) -> object:
-        """Return the converted value as text, so that `7` and `007`, or a UUID in any case, select one partition."""
+        """Return the converted value as text, so that `7` and `007`, or a UUID in any case, give one key."""
         value = key_value(self.read(delivery))
         return json.dumps(value) if isinstance(value, int | float) else value

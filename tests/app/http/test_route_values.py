@@ -6,6 +6,8 @@ from urllib.parse import quote
 from uuid import UUID
 
 import pytest
+from hypothesis import given
+from hypothesis import strategies as st
 from pydantic import AfterValidator, Field, StrictInt, StringConstraints
 
 from shared import SyncUnitOfWork, UnitOfWork
@@ -97,27 +99,49 @@ async def test_a_key_that_is_reused_for_another_value_is_rejected():
     assert (await harness.request("POST", "shops/a/2", idempotency_key="k")).status_code == 422
 
 
-def booking(annotation):
-    app, options = shop()
+def booking(annotation, key="/shop"):
+    """Without an annotation, the handler does not take the parameter."""
+    app = IdempotentApp(database="shop")
 
-    @app.on_http("shops/{shop}/bookings", **options)
-    async def book(_: bytes, work: UnitOfWork, shop: annotation) -> None:
-        work.create({"id": "only"})
+    async def typed(_: bytes, work: UnitOfWork, shop: annotation) -> str:
+        return work.origin.partition
 
+    async def untyped(_: bytes, work: UnitOfWork) -> str:
+        return work.origin.partition
+
+    options = {"container": app.container("shops", partition_key=key), "partition": "shop"}
+    app.on_http("shops/{shop}/bookings", **options)(typed if annotation else untyped)
     return app
 
 
-@pytest.mark.parametrize(
-    ("annotation", "stored", "other_spelling"),
-    [(int, "7", "007"), (UUID, str(ID), ID.hex.upper()), (Annotated[str, StringConstraints(to_lower=True)], "a", "A")],
+LOWER_CASE = Annotated[str, StringConstraints(to_lower=True)]
+SPELLINGS = st.sampled_from([str, str, str.upper, "0{}".format, "+{}".format, " {}".format, "{}.0".format])
+PARTITIONS = st.one_of(
+    st.tuples(st.sampled_from([int, str, None]), st.sampled_from(["/shop", "/shop:number"]), st.integers(-99, 99)),
+    st.tuples(st.sampled_from([UUID, str, None]), st.just("/shop"), st.uuids()),
+    st.tuples(st.just(date), st.just("/shop"), st.dates()),
+    st.tuples(st.just(LOWER_CASE), st.just("/shop"), st.text("ab", min_size=1)),
 )
-async def test_all_spellings_of_a_typed_value_select_one_partition(annotation, stored, other_spelling):
-    harness = Harness(booking(annotation))
 
-    responses = [await harness.request("POST", f"shops/{text}/bookings") for text in (other_spelling, stored)]
 
-    assert [response.status_code for response in responses] == [200, 409]
-    assert await harness.documents("shops") == [{"id": "only", "shop": stored}]
+@given(PARTITIONS, SPELLINGS)
+async def test_the_partition_is_the_text_in_the_url_or_the_request_gets_400(declared, spell):
+    annotation, key, value = declared
+    text = spell(str(value))
+
+    response = await Harness(booking(annotation, key)).request("POST", f"shops/{quote(text)}/bookings")
+
+    keeps_any_text = annotation in (str, None) and key == "/shop"
+    is_lower_case = annotation is LOWER_CASE and text.islower()
+    if keeps_any_text or is_lower_case or text == str(value):
+        assert response.json() == text
+    else:
+        assert response.status_code == 400
+
+
+async def test_another_spelling_is_told_the_standard_form():
+    response = await Harness(booking(int)).request("POST", "shops/007/bookings")
+    assert response.json()["detail"].startswith("Route parameter shop: Input should have its standard form")
 
 
 async def test_an_invalid_value_of_the_partition_gets_400():
