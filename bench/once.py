@@ -139,7 +139,7 @@ async def run(count: int, rounds: int) -> None:
         async with Stack.running(host=False, azurite=True, logs=Path(logs)) as stack:
             cosmos = stack.cosmos.connection_string
             storage = stack.services.settings()["AzureWebJobsStorage"]
-            os.environ.update(CosmosConnection=cosmos, AzureWebJobsStorage=storage)
+            os.environ.update(CosmosConnection=cosmos, AzureWebJobsStorage=storage, WEBSITE_AUTH_ENABLED="True")
 
             with blocking(cosmos) as container, TableClient.from_connection_string(storage, "Powertools") as table:
                 table.create_table()

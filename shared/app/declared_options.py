@@ -58,7 +58,9 @@ class DeclaredOptions:
     respond: Respond | None = None
     verify: Callable[[func.HttpRequest], bool | Awaitable[bool]] | None = None
     allowed_origins: Collection[str] | None = None
-    handshake: Callable[[func.HttpRequest], func.HttpResponse | None] | None = None
+    handshake: Callable[[func.HttpRequest], func.HttpResponse | Awaitable[func.HttpResponse | None] | None] | None = (
+        None
+    )
     for_each: Mapping[str, object] | None = None
     max_concurrency: int | None = None
     filter_is_fixed: bool | None = None

@@ -27,7 +27,7 @@ async def stored_key(harness):
     return (await store.read(id, id)).body["marker"]
 
 
-@pytest.mark.parametrize("fingerprint", ["content", lambda booking, cents: booking])
+@pytest.mark.parametrize("fingerprint", ["first-argument", lambda booking, cents: booking])
 async def test_a_helper_stores_its_fingerprint_where_that_version_does_not_compare_it(fingerprint):
     app = IdempotentApp()
     book = app.once("book", identity=lambda _: "7", fingerprint=fingerprint, in_doubt="repeat")(

@@ -1,11 +1,13 @@
 """Tests that the formats which are new in version 0.16.0 are still read, and that its requests' copies are known."""
 
 import json
+import re
 from datetime import timedelta
 
 import pytest
 
 import shared.idempotency as lib
+from shared.app import DeclarationError
 from shared.idempotency.documents.fence_document import HOLD_SECONDS, FenceDocument
 from shared.operations.audit.times import Times
 from shared.operations.audit.trail import find_actions
@@ -16,17 +18,22 @@ from tests.compat.conftest import since
 from tests.compat.once_app import OnceApp, Output
 from tests.compat.program import START, Clock, word
 from tests.compat.timers_app import WEEKLY, Timers, day
-from tests.compat.wallets_app import Charge, Wallets
+from tests.compat.wallets_app import WALLET, Charge, Deposit, Wallets
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 release = since("66d301e7")
+STEPS = {
+    "deposits_by": lambda delivery: Deposit.model_validate_json(delivery.body).wallet,
+    "refunds_by": "first-argument",
+}
+"""What the changelog's steps change in the app."""
 
 
 @pytest.fixture
 def upgraded(release, monkeypatch):
     """Provide a function that creates the app on the release's data."""
     monkeypatch.setenv("AzureWebJobsStorage", release.settings["AzureWebJobsStorage"])
-    return lambda **changes: Wallets(release.settings, "processed again", **changes)
+    return lambda **changes: Wallets(release.settings, "processed again", **STEPS | changes)
 
 
 async def test_a_request_to_a_typed_partition_gets_its_recorded_response(upgraded):
@@ -37,10 +44,18 @@ async def test_a_request_with_a_function_key_in_capitals_gets_its_recorded_respo
     assert await upgraded().top_up("respelled", "?Code=first") == (200, b'"recorded"')
 
 
-async def test_a_webhooks_event_with_a_converted_partition_is_a_duplicate(upgraded):
-    wallets = upgraded()
-    assert await wallets.deposit("old") == 204
-    assert wallets.ran == []
+async def test_a_webhook_keeps_the_partition_of_a_uuid_in_capitals_with_the_selector_that_its_error_names(upgraded):
+    with pytest.raises(DeclarationError) as refusal:
+        upgraded(deposits_by="wallet").app.get_functions()
+    prescribed = re.search("`(lambda.*)`", str(refusal.value))[1]
+    wallets = upgraded(deposits_by=eval(prescribed, {"Deposit": Deposit}))  # noqa: S307
+
+    assert [await wallets.deposit(id) for id in ("old", "new")] == [204, 204]
+
+    async with wallets.runtime() as runtime:
+        stored = await runtime.stores["wards"].find(WALLET, {}, limit=10)
+    assert wallets.ran == ["deposit"]
+    assert {document.id for document in stored} == {"deposit-old", "deposit-new"}
 
 
 async def test_a_helper_with_further_arguments_keeps_its_fingerprint(upgraded):

@@ -102,7 +102,7 @@ class Hotel:
         @self.app.on_queue(f"{key}-async", function_name=f"{key}_async", **options)
         async def awaiting(message: Message, work: UnitOfWork) -> Any:
             reading = self._step(work)
-            return ids_of(reading and await reading)
+            return ids_of(None if reading is None else await reading)
 
         @self.app.on_queue(f"{key}-def", function_name=f"{key}_def", **options)
         def blocking(message: Message, work: SyncUnitOfWork) -> Any:

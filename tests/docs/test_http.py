@@ -45,7 +45,7 @@ async def test_invalid_amount_returns_400(harness, amount):
 
 async def test_a_declared_caller_survives_key_rotation(harness):
     async def order(client, code):
-        headers = {"X-Client-Id": client, "Accept-Language": "de"}
+        headers = {"X-MS-CLIENT-PRINCIPAL-ID": client, "Accept-Language": "de"}
         path = f"wallets/{client}/exports?month=1&month=2&code={code}"
         return (await harness.request("POST", path, idempotency_key="k", headers=headers)).status_code
 
@@ -72,10 +72,12 @@ async def test_each_declared_caller_of_a_shared_wallet_has_its_own_keys():
     assert (await harness.get("wallets", "a", "balance"))["amount"] == "2"
 
 
-@pytest.mark.parametrize("headers", [{"X-Client-Id": "b"}, {"X-Client-Id": ""}, {}])
+@pytest.mark.parametrize("headers", [{"X-MS-CLIENT-PRINCIPAL-ID": "b"}, {"X-MS-CLIENT-PRINCIPAL-ID": ""}, {}])
 @pytest.mark.parametrize("key", ["the-owners", "new"])
 async def test_only_its_owner_can_export_a_wallet(harness, headers, key):
-    owners = await harness.request("POST", EXPORTS, idempotency_key="the-owners", headers={"X-Client-Id": "a"})
+    owners = await harness.request(
+        "POST", EXPORTS, idempotency_key="the-owners", headers={"X-MS-CLIENT-PRINCIPAL-ID": "a"}
+    )
     others = await harness.request("POST", EXPORTS, idempotency_key=key, headers=headers)
 
     assert (owners.status_code, others.status_code) == (202, 401)
@@ -107,7 +109,7 @@ async def test_a_late_put_does_not_overwrite_a_newer_review(harness):
 
 async def test_a_key_that_is_reused_in_another_language_returns_422(harness):
     for language, status in [("de", 202), ("de", 202), ("fr", 422)]:
-        headers = {"X-Client-Id": "a", "Accept-Language": language}
+        headers = {"X-MS-CLIENT-PRINCIPAL-ID": "a", "Accept-Language": language}
         assert (await harness.request("POST", EXPORTS, idempotency_key="k", headers=headers)).status_code == status
 
 
@@ -141,3 +143,14 @@ def test_the_manual_lists_every_problem_and_credential():
     printed = re.findall(r"^\| (\d{3}) \| `([\w-]+)` \|", page, re.MULTILINE)
     assert sorted(printed) == sorted((str(each.status), each.type.rpartition(":")[2]) for each in Problem)
     assert all(f"`{name}`" in re.sub("[-_]", "", page) for name in CREDENTIAL_PARAMETERS)
+
+
+async def test_only_a_member_adds_a_goal_and_only_its_owner_closes_it(harness):
+    await harness.seed("wallets", "w1", {"id": "member-ann"}, {"id": "member-bob"})
+
+    async def send(method, path, user):
+        return await harness.request(method, f"wallets/w1/{path}", headers={"X-MS-CLIENT-PRINCIPAL-ID": user})
+
+    goal = (await send("POST", "goals", "ann")).json()
+    assert (await send("POST", "goals", "eve")).status_code == 401
+    assert [(await send("DELETE", f"goals/{goal}", user)).status_code for user in ("bob", "ann")] == [404, 200]

@@ -1,7 +1,7 @@
 """Finds the HTTP request of one call, asks who has sent it, and says what of it every copy must repeat."""
 
 import asyncio
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any
 
 import azure.functions as func
@@ -9,7 +9,9 @@ import azure.functions as func
 from ...idempotency import DeduplicationKey
 from ...idempotency.identity.origin import Origin
 from ...transports.http_answers import Problem, ProblemError
+from ...transports.signed_in import names_unproven_user
 from ..errors import DeclarationError
+from ..wiring.callbacks import ask
 from . import origins, request_bodies
 from .declaration import CALLER_NOT_STATED, NO_CALLER, OnceDeclaration
 from .frameworks import is_request, is_routed_to
@@ -26,9 +28,10 @@ class HttpSide:
 
     def __init__(self, declaration: OnceDeclaration, trigger: str | None, message: Any, others: Iterable[Any]) -> None:
         """`message` is the argument of `identity`, and `others` are the remaining arguments."""
-        self.request = request = next(filter(is_request, (message, *others)), None)
+        request: Any = next(filter(is_request, (message, *others)), None)
         routed = None if trigger or request is None else is_routed_to(declaration.function, request)
 
+        self.request = request
         self.is_routed = routed is True
         self.is_routed_elsewhere = routed is False
         self.is_route = trigger == "httpTrigger" or self.is_routed
@@ -37,26 +40,40 @@ class HttpSide:
         """Whether the call is about the request. A helper may also get one as a mere further argument."""
 
         self._declaration = declaration
-        self._compares_all = self.is_subject and declaration.fingerprint == "content"
+        self._compares_all = self.is_subject and declaration.fingerprint is not None and not declaration.selector
+        self._is_helper = not (trigger or self.is_routed)
         self._caller = ""
+        self._form: bytes | None = None
 
     @property
     def has_unread_content(self) -> bool:
         return self._compares_all and not isinstance(self.request, func.HttpRequest)
 
-    def ask_caller(self) -> Any:
-        """Return the result of `caller=`, which may be awaitable."""
+    async def admit(self, environment: Mapping[str, str]) -> None:
+        """Find out who calls. Raises `ProblemError` (401) for an unproven user, or if `caller=` names nobody."""
+        if callback := self._callback(environment):
+            self._note_caller(await ask(callback, self.request))
+
+    def admit_blocking(self, environment: Mapping[str, str]) -> None:
+        """Like `admit`, but for a `def` function, which already has a thread."""
+        if callback := self._callback(environment):
+            self._note_caller(callback(self.request))
+
+    def _callback(self, environment: Mapping[str, str]) -> Callable[[Any], Any] | None:
+        """Make the checks that come before `caller=`, and return its function."""
         declaration = self._declaration
         if self.is_routed and declaration.caller is CALLER_NOT_STATED:
             raise DeclarationError(f"{declaration.name}: {NO_CALLER}")
         if declaration.caller and self.request is None:
             raise DeclarationError(f"{declaration.name}: {_NO_REQUEST}")
-        return declaration.caller(self.request) if declaration.caller else None
+        if self._is_helper and declaration.caller is not CALLER_NOT_STATED and declaration.uncompared_parameters:
+            raise DeclarationError(f"{declaration.name}: {declaration.uncompared_parameters}")
 
-    def admit(self, caller: object) -> None:
-        """Note the result of `caller=`. Raises `ProblemError` (401) if it names nobody."""
-        if not self._declaration.caller:
-            return
+        if (self.is_subject or declaration.caller) and names_unproven_user(self.request.headers, environment):
+            raise ProblemError(Problem.UNAUTHORIZED)
+        return declaration.caller
+
+    def _note_caller(self, caller: object) -> None:
         if not caller:
             raise ProblemError(Problem.UNAUTHORIZED)
         if not isinstance(caller, str):  # True, for example, would make all users one caller.
@@ -66,6 +83,9 @@ class HttpSide:
 
     def origin(self, key: DeduplicationKey) -> Origin:
         origin = origins.of_caller(key, self._caller) if self._caller else {}
+        if self._form is not None:
+            origin = {**origin, **origins.of_form(key, self._form)}
+
         selects_content = self.is_route and self.is_subject and self._declaration.selector
         if self._compares_all or selects_content:
             return {**origin, **origins.of_request(key, self.request, with_query=self._compares_all)}
@@ -87,5 +107,6 @@ class HttpSide:
         def readable(argument: object) -> object:
             return read.request if argument is self.request else argument
 
+        self._form = read.form
         keywords = {name: readable(argument) for name, argument in kwargs.items()}
         return Content(read.body, beside=content), list(map(readable, args)), keywords

@@ -9,7 +9,7 @@ from urllib.parse import unquote, urlsplit
 import azure.functions as func
 
 from ...idempotency import DeduplicationKey
-from ...idempotency.identity.origin import APP, CALLER, PATH, QUERY, SOURCE, Origin
+from ...idempotency.identity.origin import APP, CALLER, FORM, PATH, QUERY, SOURCE, Origin
 from ...transports.http_requests import parsed_query, query_of
 
 
@@ -21,6 +21,11 @@ def of_source(source: str) -> Origin:
 
 def of_caller(key: DeduplicationKey, caller: str) -> Origin:
     return {CALLER: _digest(key, caller)}
+
+
+def of_form(key: DeduplicationKey, form: bytes) -> Origin:
+    """A form is no part of the fingerprint, so that it still matches the key of a release that did not compare it."""
+    return {FORM: _digest(key, hashlib.sha256(form).hexdigest())}
 
 
 def of_request(key: DeduplicationKey, request: Any, *, with_query: bool) -> Origin:

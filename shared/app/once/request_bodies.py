@@ -1,21 +1,25 @@
 """Reads the body of Starlette's request for comparison, and leaves it readable for the function.
 
-FastAPI and HTTP streams give a function the request before its body has arrived. A form or an upload is left alone,
-because the function may stream it, and FastAPI may have consumed it.
+FastAPI and HTTP streams give a function the request before its body has arrived. A large upload is left alone,
+because the function may stream it.
 """
 
 import asyncio
+import json
 from collections.abc import AsyncIterator, Coroutine
 from contextlib import closing, suppress
 from importlib import import_module
 from typing import Any, NamedTuple, cast
 
+from ...idempotency import Delivery
 from ...idempotency.diagnostics.mistakes import LikelyMistake
+from ...idempotency.identity.fields import without_boundary
 
 MAX_BYTES = 2**20
 _SECONDS = 200.0
 """Azure ends an HTTP request after 230 seconds."""
 _FORMS = ("multipart/", "application/x-www-form-urlencoded")
+_UNREAD_FORM = b"\0"
 _CANNOT_WAIT = (
     "A `def` function with @app.once cannot wait for a request's body on the event loop. "
     "Call it with `await asyncio.to_thread(helper, request)`, or make it `async def`."
@@ -24,9 +28,11 @@ _CANNOT_WAIT = (
 
 class Read(NamedTuple):
     body: bytes | None
-    """None for a form or an upload."""
+    """None for a form or a large upload."""
     request: Any
     """The request from which the function can read the whole body."""
+    form: bytes | None = None
+    """What every copy of a form repeats. All large forms have the same value."""
 
 
 async def read(request: Any, *, is_route: bool) -> Read:
@@ -52,16 +58,44 @@ def running_loop() -> asyncio.AbstractEventLoop | None:
 
 
 async def _read(request: Any, is_route: bool) -> Read:
-    media_type = request.headers.get("content-type", "").partition(";")[0].strip().lower()
-    length = request.headers.get("content-length", "0")
-    is_chunked = "transfer-encoding" in request.headers
+    content_type = request.headers.get("content-type", "")
+    media_type = content_type.partition(";")[0].strip().lower()
+    if media_type.startswith(_FORMS):
+        return await _read_form(request, content_type, is_route)
 
     with suppress(RuntimeError):  # Other code has consumed the stream.
-        if is_chunked and is_route and media_type.endswith(("/json", "+json")):
-            return await _read_ahead(request)
-        if not is_chunked and not media_type.startswith(_FORMS) and length.isdecimal() and int(length) <= MAX_BYTES:
-            return Read(await request.body(), request)  # Starlette keeps it.
+        return await _read_small(request, may_replace=is_route and media_type.endswith(("/json", "+json")))
     return Read(None, request)
+
+
+async def _read_form(request: Any, content_type: str, is_route: bool) -> Read:
+    try:
+        body, request, _ = await _read_small(request, may_replace=is_route)
+    except RuntimeError:  # The stream has been consumed.
+        return Read(None, request, await _parsed_form(request))
+
+    if body is None:
+        return Read(None, request, _UNREAD_FORM)
+    whole = Delivery(source="", message_id=None, body=body, content_type=content_type)
+    return Read(None, request, without_boundary(whole) or body)
+
+
+async def _parsed_form(request: Any) -> bytes:
+    """Describe the form that FastAPI has parsed, which Starlette keeps. Of a file, only the name and size count."""
+    with suppress(RuntimeError):  # Other code has consumed the stream.
+        fields = (await request.form()).multi_items()
+        return json.dumps(fields, default=lambda file: [file.filename, file.size]).encode()
+    return _UNREAD_FORM
+
+
+async def _read_small(request: Any, *, may_replace: bool) -> Read:
+    """Read a body within the limit. One of unknown length is read only if the request may be replaced."""
+    if "transfer-encoding" in request.headers:
+        return await _read_ahead(request) if may_replace else Read(None, request)
+
+    length = request.headers.get("content-length", "0")
+    is_small = length.isdecimal() and int(length) <= MAX_BYTES
+    return Read(await request.body() if is_small else None, request)  # Starlette keeps it.
 
 
 async def _read_ahead(request: Any) -> Read:

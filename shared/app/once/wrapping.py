@@ -6,6 +6,8 @@ import sys
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from typing import Any
 
+from ...idempotency.diagnostics.awaited_reads import AwaitedReads
+
 type Arguments = Callable[[Sequence[Any], Mapping[str, Any]], Any]
 
 
@@ -28,3 +30,17 @@ def wrap(
         # `update_wrapper` copies the annotations as they were written, without the changes of another decorator.
         wrapper.__annotate__ = lambda format: inspect.get_annotations(function, format=format)
     return wrapper
+
+
+def with_awaited_reads(function: Callable[..., Any]) -> Callable[..., Any]:
+    """Make a plain function fail, instead of returning its result, if it has not awaited a read."""
+
+    def call(args: Sequence[Any], kwargs: Mapping[str, Any]) -> Any:
+        with AwaitedReads():  # It can run async code with `asyncio.run`.
+            return function(*args, **kwargs)
+
+    async def call_async(args: Sequence[Any], kwargs: Mapping[str, Any]) -> Any:
+        with AwaitedReads():
+            return await function(*args, **kwargs)
+
+    return wrap(function, call, call_async)

@@ -2,6 +2,7 @@
 
 from collections.abc import Awaitable, Callable, Iterator
 
+from ...idempotency.diagnostics.awaited_reads import NoReads
 from ...idempotency.diagnostics.code_locations import place_of
 from ...idempotency.diagnostics.exception_text import SETTING, has_only_library_text, library_text, logs_tracebacks
 from ...telemetry.causes import CauseLog
@@ -19,7 +20,7 @@ class InvocationFailed(Exception):
 async def invoke[R](causes: CauseLog, run: Callable[[], Awaitable[R]]) -> R:
     """Run the body of a generated function, and log why it fails. Raise only what the host may record."""
     try:
-        with causes:
+        with causes, NoReads():
             return await run()
     except Exception as error:
         chain = list(_chain(error))

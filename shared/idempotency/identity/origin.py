@@ -13,12 +13,14 @@ type Origin = Mapping[str, str]
 CALLER = "caller"
 PATH = "path"
 QUERY = "query"
+FORM = "form"
 APP = "app"
 SOURCE = "source"
 _MISMATCHES = {
     CALLER: "Another caller has made a request with this id. Include the caller in identity=.",
     PATH: "An earlier request used this id with another method or path.",
     QUERY: "An earlier request used this id with another query string.",
+    FORM: "An earlier request used this id with another form.",
 }
 _OTHER_APP = (
     "The function app {app} has used this id under the same name, for a message from {source}. "

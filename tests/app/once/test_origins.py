@@ -193,7 +193,7 @@ async def post_to_fastapi(*users, storage_is_down=False, **options):
     app, api = IdempotentApp(), FastAPI()
 
     @api.post("/orders/{order}")
-    @app.once("order", identity=str, fingerprint="content", in_doubt="repeat", **options)
+    @app.once("order", identity=str, fingerprint="first-argument", in_doubt="repeat", **options)
     async def place(order: str, request: Request) -> str:
         return "placed"
 

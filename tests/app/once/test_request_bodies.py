@@ -13,6 +13,7 @@ from shared.idempotency.diagnostics.mistakes import LikelyMistake
 from shared.testing import Harness
 
 JSON = {"content-type": "application/problem+json; charset=utf-8"}
+FORM = {"content-type": "application/x-www-form-urlencoded"}
 CHUNKED = {"transfer-encoding": "chunked"}
 CHUNK = b"x" * (MAX_BYTES // 4)
 
@@ -70,8 +71,10 @@ class Route:
         ({}, 4, 4),
         ({}, 5, 0),
         (JSON, 5, 0),
-        ({"content-type": "Multipart/Form-Data; boundary=a"}, 1, 0),
-        ({"content-type": "application/x-www-form-urlencoded"}, 1, 0),
+        ({"content-type": "Multipart/Form-Data; boundary=a"}, 4, 4),
+        (FORM, 4, 4),
+        (FORM, 5, 0),
+        (CHUNKED | FORM, 40, 5),
         (CHUNKED, 1, 0),
         (CHUNKED | JSON, 4, 4),
         (CHUNKED | JSON, 5, 5),
@@ -88,7 +91,7 @@ async def test_only_a_small_body_is_read_in_advance_and_the_function_gets_all_of
     assert route.is_disconnected
 
 
-@pytest.mark.parametrize("headers", [{}, CHUNKED | JSON])
+@pytest.mark.parametrize("headers", [{}, CHUNKED | JSON, FORM, CHUNKED | FORM])
 @pytest.mark.parametrize(("first", "second"), [([CHUNK] * 4, [CHUNK] * 3 + [CHUNK.upper()]), ([b""], [CHUNK] * 5)])
 async def test_a_body_that_was_read_differs_from_any_other(headers, first, second):
     route = Route()
@@ -101,7 +104,7 @@ def helper():
     return Harness(app), save
 
 
-@pytest.mark.parametrize("headers", [JSON, CHUNKED | JSON])
+@pytest.mark.parametrize("headers", [JSON, CHUNKED | JSON, FORM, CHUNKED | FORM])
 async def test_the_caller_of_a_helper_can_still_read_the_body(headers):
     harness, save = helper()
     request = Upload([b"[1,", b"2]"], headers).request
@@ -120,9 +123,10 @@ async def test_a_def_helper_says_that_it_cannot_wait_for_a_body_on_the_event_loo
     assert other.status_code == 422
 
 
-async def test_a_consumed_stream_and_an_uploaded_file_are_not_compared():
+@pytest.mark.parametrize("headers", [JSON, FORM])
+async def test_a_consumed_stream_and_an_uploaded_file_are_not_compared(headers):
     harness, save = helper()
-    request = Upload([b"1"], JSON).request
+    request = Upload([b"1"], headers).request
     assert [chunk async for chunk in request.stream()] == [b"1", b""]
     assert await harness.call(save, request) == "saved"
 

@@ -91,7 +91,7 @@ def body(id, cents):
 
 
 FINGERPRINTS = {
-    "content": "content",
+    "content": "first-argument",
     "a field": lambda order: order.cents,
     "a further argument": lambda order, cents: cents,
 }
