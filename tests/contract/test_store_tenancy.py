@@ -29,6 +29,8 @@ class Shown(BaseModel):
     text: str | None = None
     fingerprint: str | None = None
     awaited: list | None = None
+    type: str | None = None
+    consumer: str | None = None
 
 
 def create_app(tenant, *, is_table):
@@ -257,6 +259,13 @@ async def test_an_apps_own_document_may_resemble_the_librarys(shop, id, body):
     statuses = [(await shop.request("PUT", f"{shop.mine}/blind/{id}", body))[0] for _ in range(2)]
     _, deleted = await shop.request("DELETE", f"{shop.mine}/notes/{id}", b"")
     assert (statuses, json.loads(deleted)["id"]) == ([200, 200], id)
+
+
+async def test_a_resource_neither_forges_nor_overwrites_a_document_of_the_library(shop):
+    await fill(shop)
+    forged, _ = await shop.request("PUT", "items/version-" + "a" * 40, {"type": "version", "consumer": "plans"})
+    overwritten, _ = await shop.request("PUT", f"items/{line_id('steps')}", {"type": "note"})
+    assert (forged, overwritten) == (400, 400)
 
 
 async def test_a_resource_shows_no_marker_whatever_its_own_rule_for_ids(shop):

@@ -7,6 +7,7 @@ from typing import Any
 import azure.functions as func
 
 from ...idempotency import DeduplicationKey
+from ...idempotency.diagnostics.awaited_reads import AccessCheck
 from ...idempotency.identity.origin import Origin
 from ...transports.http_answers import Problem, ProblemError
 from ...transports.signed_in import names_unproven_user
@@ -57,7 +58,8 @@ class HttpSide:
     def admit_blocking(self, environment: Mapping[str, str]) -> None:
         """Like `admit`, but for a `def` function, which already has a thread."""
         if callback := self._callback(environment):
-            self._note_caller(callback(self.request))
+            with AccessCheck():
+                self._note_caller(callback(self.request))
 
     def _callback(self, environment: Mapping[str, str]) -> Callable[[Any], Any] | None:
         """Make the checks that come before `caller=`, and return its function."""

@@ -6,6 +6,8 @@ result or its rejection counts. That holds whether or not the document exists, s
 """
 
 import asyncio
+import gc
+import warnings
 from collections.abc import Coroutine, Generator
 from contextlib import suppress
 from contextvars import ContextVar
@@ -17,7 +19,7 @@ from .mistakes import LikelyMistake
 
 _NOT_AWAITED = (
     "A call of a container's `store` was not awaited, so it has read nothing. Write `await` before it. "
-    "A `def` helper of an async function must become `async def`, or be called with `asyncio.to_thread`."
+    "A `def` helper of an async function must become `async def`, and be awaited too."
 )
 _CANNOT_READ = (
     "A selector, such as partition=, parse= or a model's validator, must depend only on the message, so it cannot use "
@@ -59,7 +61,41 @@ class NoReads(AwaitedReads):
     __slots__ = ()
 
 
+class AccessCheck(AwaitedReads):
+    """Surrounds a function that decides who may use a route. It also fails if that drops a coroutine of its own.
+
+    The call of an `async def` helper is true without `await`, just as a read would be.
+    """
+
+    __slots__ = ("dropped",)
+
+    def __init__(self) -> None:
+        self.dropped: str | None = None
+
+    def __exit__(self, kind: type[BaseException] | None, *_: object) -> None:
+        super().__exit__(kind)
+        if self.dropped and kind is None:
+            raise LikelyMistake(
+                f"{self.dropped}(...) was not awaited, so it has checked nothing. Write `await` before it."
+            )
+
+
 _CURRENT: ContextVar[AwaitedReads | None] = ContextVar("idempotent_consumers.reads", default=None)
+
+
+def _note_dropped(coroutine: Any, warn: Any = warnings._warn_unawaited_coroutine) -> None:  # type: ignore[attr-defined]
+    """Python calls this when it discards a coroutine that has not started. The warning itself can be filtered out."""
+    # The garbage collector marks an object before it finalises it. Such a coroutine may be another request's.
+    if isinstance(block := _CURRENT.get(), AccessCheck) and not gc.is_finalized(coroutine):
+        block.dropped = coroutine.__qualname__
+    warn(coroutine)
+
+
+warnings._warn_unawaited_coroutine = _note_dropped  # type: ignore[attr-defined]
+
+
+def is_checking_access() -> bool:
+    return isinstance(_CURRENT.get(), AccessCheck)
 
 
 def check_may_read() -> None:

@@ -139,6 +139,21 @@ async def test_the_partition_is_the_text_in_the_url_or_the_request_gets_400(decl
         assert response.status_code == 400
 
 
+@pytest.mark.parametrize("annotation", [str, None])
+async def test_a_numeric_partition_has_one_spelling_without_a_numeric_annotation_too(annotation):
+    assert (await Harness(booking(annotation, "/shop:number")).request("POST", "shops/7.0/bookings")).status_code == 400
+
+
+async def test_an_optional_parameter_that_is_absent_selects_the_partition_of_its_default():
+    app, options = shop()
+
+    @app.on_http("shops/{shop?}", **options)
+    async def book(_: bytes, work: UnitOfWork, shop: int = 7) -> str:
+        return work.origin.partition
+
+    assert (await Harness(app).request("POST", "shops")).json() == "7"
+
+
 async def test_another_spelling_is_told_the_standard_form():
     response = await Harness(booking(int)).request("POST", "shops/007/bookings")
     assert response.json()["detail"].startswith("Route parameter shop: Input should have its standard form")

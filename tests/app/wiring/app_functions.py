@@ -74,7 +74,7 @@ def consumer(trigger, app, teams, function, **options):
     options = {"container": teams, "partition": "team", "function_name": "consume"} | options
     if trigger in ("http", "webhook"):
         getattr(app, f"on_{trigger}")("in", **({"identity": "id"} if trigger == "webhook" else {}) | options)(function)
-        return lambda harness: harness.request("POST", "in", BODY)
+        return lambda harness: harness.request("POST", "in", BODY, idempotency_key="1")
 
     source = ("in", "all") if trigger == "subscription" else ("in",)
     getattr(app, f"on_{trigger}")(*source, **options)(function)
@@ -187,7 +187,8 @@ def with_effect(app, teams, perform, *, awaits, look_up=None):
         await work.effect("pay", perform, request=None)
 
     effect = Effect(name="pay", deadline=timedelta(seconds=1), look_up=look_up)
-    return consumer("queue", app, teams, awaiting if awaits else blocking, effects=[effect])
+    consumer("queue", app, teams, awaiting if awaits else blocking, effects=[effect])
+    return lambda harness: harness.send("in", BODY, message_id="1")
 
 
 def as_effect(awaits, app, teams, returning):

@@ -5,6 +5,7 @@ import gc
 import inspect
 from collections.abc import Callable
 from contextlib import suppress
+from contextvars import ContextVar
 from itertools import product
 from typing import TypeAliasType, get_args, get_origin, get_type_hints, is_typeddict
 
@@ -15,14 +16,16 @@ from shared.app import DeclarationError, IdempotentApp, options
 from shared.app.decorators import ConsumerApi
 from shared.testing import Harness
 
-from .app_functions import LOOP, NEVER_COUNTS, ROWS, SELECTOR, THREAD, consumer, handler
+from .app_functions import LOOP, NEVER_COUNTS, ROWS, SELECTOR, THREAD, consumer, handler, route
 
-pytestmark = pytest.mark.filterwarnings("ignore:coroutine .* was never awaited")
+# Python cannot even issue that warning if it collects the coroutine while a named tuple is created.
+pytestmark = pytest.mark.filterwarnings("ignore:coroutine .* was never awaited", "ignore:Exception ignored .*coroutine")
 FUNCTIONS = [
     pytest.param(row, is_async, runs, id=f"{row}, {'async def' if is_async else 'def'}")
     for row in ROWS
     for is_async, runs in ((False, row.as_def), (True, row.as_async))
 ]
+CHECKS = ("caller", "verify", "handshake", "once.caller")
 READS = (
     lambda store, id: store.read("t1", id),
     lambda store, id: store.find("t1", {"id": id}),
@@ -41,7 +44,7 @@ def has_found(result):
     return bool(getattr(result, "documents", result))
 
 
-async def run(row, is_async, act):
+async def run(row, is_async, act, tries=1):
     """Let the row's function call `act(store)`. Return True if its request or message succeeds, or else the failure."""
     app = IdempotentApp(database="shop")
     teams = app.container("teams", partition_key="/team")
@@ -63,6 +66,9 @@ async def run(row, is_async, act):
         step = row.declare(app, teams, returning)
         harness = Harness(app, real_effects=True, settings={"Name": "1"})
         await harness.seed("teams", "t1", {"id": "member"})
+        for _ in range(tries - 1):
+            with suppress(Exception):
+                await step(harness)
         result = await step(harness)
     except Exception as error:  # noqa: BLE001
         return error
@@ -121,6 +127,83 @@ async def test_only_a_function_in_a_thread_can_make_a_blocking_call(row, is_asyn
 @pytest.mark.parametrize(("row", "is_async", "runs"), FUNCTIONS)
 async def test_an_exception_fails_the_request_or_message(row, is_async, runs):
     assert await run(row, is_async, lambda _: {}["bug"]) is not True
+
+
+@pytest.mark.parametrize(
+    ("row", "is_async", "runs"),
+    [each for each in FUNCTIONS if each.values[0].option in CHECKS and each.values[2] is not NEVER_COUNTS],
+)
+async def test_a_check_that_does_not_await_its_own_helper_admits_nobody(row, is_async, runs):
+    async def is_member():
+        return False
+
+    assert "is_member(...) was not awaited" in causes(await run(row, is_async, lambda _: bool(is_member())))
+
+
+@pytest.mark.parametrize(("row", "is_async", "runs"), [each for each in FUNCTIONS if each.values[1:] == (True, LOOP)])
+async def test_what_follows_an_unawaited_read_is_not_recorded_for_the_retry(row, is_async, runs):
+    tries = 1 if row.option == "dependency.close" else 2
+    assert await run(row, is_async, lambda store: [store.read("t1", "stranger")], tries) is not True
+
+
+@pytest.mark.parametrize("row", [row for row in ROWS if row.option == "dependency.factory"], ids=str)
+async def test_a_dependency_is_not_kept_after_an_unawaited_read(row):
+    outcome = await run(row, False, lambda store: [store.read("t1", "stranger")], tries=2)
+    assert (outcome is True) == (row.as_def is THREAD)
+
+
+@pytest.mark.parametrize("in_thread", [False, True])
+async def test_a_function_under_once_does_not_run_after_an_unawaited_read_of_its_caller(in_thread):
+    app = IdempotentApp(database="shop")
+    teams = app.container("teams", partition_key="/team")
+    calls = []
+
+    async def is_member():
+        return teams.store.read("t1", "stranger") is not None
+
+    async def awaiting():
+        calls.append("ran")
+
+    async def on_loop(_):
+        return await is_member() and "ann"
+
+    function = (lambda: calls.append("ran")) if in_thread else awaiting
+    send = route(app, function, caller=(lambda _: asyncio.run(is_member()) and "ann") if in_thread else on_loop)
+    with pytest.raises(LikelyMistake, match="was not awaited"):
+        await send(Harness(app))
+    assert calls == []
+
+
+async def test_a_check_is_not_blamed_for_a_coroutine_that_other_code_has_left_to_the_collector():
+    cycle = [asyncio.sleep(0)]
+    cycle.append(cycle)
+    held = [cycle]
+    del cycle
+
+    row = next(row for row in ROWS if row.option == "caller")
+    assert await run(row, True, lambda _: (held.clear(), gc.collect())) is True
+
+
+async def test_a_check_finds_nothing_in_a_partition_that_cannot_exist():
+    app = IdempotentApp(database="shop")
+    teams = app.container("teams", partition_key="/team:number")
+
+    def member(request):
+        return teams.store.read(request.route_params["team"], "ann") and "ann"
+
+    app.on_http("teams/{team}", container=teams, partition="team", caller=member)(handler())
+    assert (await Harness(app).request("POST", "teams/abc", {})).status_code == 401
+
+
+async def test_the_handler_sees_a_context_variable_that_a_check_in_a_thread_has_set():
+    app = IdempotentApp(database="shop")
+    role = ContextVar("role", default=None)
+    seen = []
+
+    function = handler(lambda: seen.append(role.get()))
+    teams = app.container("teams", partition_key="/team")
+    await consumer("http", app, teams, function, caller=lambda _: role.set("owner") and "ann")(Harness(app))
+    assert seen == ["owner"]
 
 
 def takes_function(hint, aliases=()):
