@@ -34,6 +34,11 @@ def read_settings(path: Path) -> dict[str, str]:
     return {name: _string(path, name, value) for name, value in values.items() if name and value is not None}
 
 
+def read_local_settings(path: Path) -> dict[str, str]:
+    """Like `read_settings`, but Core Tools needs neither the file nor its `Values`."""
+    return read_settings(path) if path.exists() and read_object(path).get("values") is not None else {}
+
+
 def _string(path: Path, name: str, value: object) -> str:
     if isinstance(value, dict | list):
         raise InvalidRequest(f"Setting {name} in {path} must be a string, not an object or array.")
