@@ -14,7 +14,7 @@ _MOST_DIGITS = len(str(_INT64.start))  # longer texts of whole numbers are beyon
 
 def loads(text: str | bytes) -> Any:
     """JSON with its numbers as the service takes them. ValueError for what is no JSON or fits into no double."""
-    return json.loads(text, parse_int=whole, parse_float=finite, parse_constant=_no_constant)
+    return json.loads(text, parse_int=whole, parse_float=_stored, parse_constant=_no_constant)
 
 
 def whole(text: str) -> int | float:
@@ -37,6 +37,12 @@ def shown(number: float) -> int | float:
     if not math.isfinite(number):
         raise OverflowError("the result does not fit into a double")
     return int(number) if number.is_integer() and int(number) in _INT64 else number
+
+
+def _stored(text: str) -> int | float:
+    """The service returns 20.0 as 20. How it writes a whole double above 2^53 is unconfirmed."""
+    number = finite(text)
+    return shown(number) if abs(number) <= 2**53 else number
 
 
 def _no_constant(name: str) -> Never:
