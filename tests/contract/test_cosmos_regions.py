@@ -1,5 +1,6 @@
 """Tests that a handler's result does not depend on a second region that lags, at any accepted consistency level."""
 
+import asyncio
 import json
 from contextlib import AsyncExitStack
 from functools import partial
@@ -44,6 +45,9 @@ class Account:
         self.endpoints = {}
         self.failing_reads = 0
         self.regions_read = set()
+        self.listed_as_writable = 1
+        self.account_seconds = 0
+        """How long a read of the account takes."""
 
     async def start(self, level, regions=("West", "East")):
         """Start a worker, and let it process a first message. The first of `regions` accepts writes."""
@@ -60,6 +64,12 @@ class Account:
         self.exits.push_async_callback(runtime.clients.close)
         self.consumer = runtime.consumers["payments"].consumer
         await self.deliver(uuid4().hex)
+        self.client = await runtime.clients.cosmos()
+
+    async def refresh(self):
+        """Let the SDK read the account again, as it does every five minutes."""
+        connection = self.client.client_connection
+        await connection._global_endpoint_manager.force_refresh_on_startup(await connection.GetDatabaseAccount())
 
     async def deliver(self, order, *, refuses=False):
         body = json.dumps({"order": order, "refuses": refuses}).encode()
@@ -92,13 +102,14 @@ class Account:
         url = URL(self.database.server.endpoint.rstrip("/") + request.raw_path, encoded=True)
         async with self.session.request(request.method, url, headers=headers, data=body) as response:
             if request.path == "/":
+                await asyncio.sleep(self.account_seconds)
                 return web.json_response(await response.json() | self.properties())
             return web.Response(status=response.status, headers=response.headers, body=await response.read())
 
     def properties(self):
         locations = [{"name": name, "databaseAccountEndpoint": self.endpoints[name]} for name in self.regions]
         return {
-            "writableLocations": locations[:1],
+            "writableLocations": locations[: self.listed_as_writable],
             "readableLocations": locations,
             "userConsistencyPolicy": {"defaultConsistencyLevel": self.level},
         }
@@ -128,6 +139,22 @@ async def test_a_message_is_applied_after_a_read_fails_in_the_write_region(accou
 async def test_a_message_is_applied_before_the_worker_knows_of_a_new_write_region(account, level, refuses):
     await account.start(level)
     account.regions.reverse()
+    order = await account.unreplicated_order()
+
+    assert await account.deliver(order, refuses=refuses) == Processed("paid")
+
+
+@pytest.mark.parametrize("refuses", [False, True])
+@pytest.mark.parametrize("level", LEVELS)
+async def test_a_message_is_applied_if_the_worker_has_read_the_account_during_a_failover(account, level, refuses):
+    """Both regions are writable then, so the SDK repeats a write in the second before it knows of the change."""
+    await account.start(level)
+    account.listed_as_writable = 2
+    await account.refresh()
+
+    account.listed_as_writable = 1
+    account.regions.reverse()
+    account.account_seconds = 0.3
     order = await account.unreplicated_order()
 
     assert await account.deliver(order, refuses=refuses) == Processed("paid")
