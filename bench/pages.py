@@ -23,7 +23,7 @@ from azure.data.tables.aio import TableClient
 
 from local.stack import Stack
 from shared.idempotency import Create
-from shared.idempotency.documents.pages import Order, cursor_of
+from shared.idempotency.documents.pages import Order
 from shared.idempotency.storage.store import MAX_OPERATIONS
 from shared.stores.cosmos import CosmosStore
 from shared.stores.cosmos_account import Account, open_client
@@ -66,7 +66,7 @@ async def fill(store: Store, values: str, count: int) -> str:
 async def order_after_middle(store: Store, partition: str, count: int) -> Order:
     middle = await store.read(partition, _id(count // 2))
     assert middle, "The list is incomplete."
-    return Order.parse("-at", cursor_of(Order.parse("-at", None).position(middle)))
+    return Order.parse("-at", Order.parse("-at", None).cursor_after(middle))
 
 
 async def read_page(store: Store, partition: str, order: Order, count: int) -> None:

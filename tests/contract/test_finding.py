@@ -8,14 +8,14 @@ from decimal import Decimal
 from enum import Enum, IntEnum, StrEnum
 from functools import partial
 from itertools import count, product
-from typing import Any
+from typing import Annotated, Any
 from uuid import UUID, uuid4
 
 import pytest
 import pytest_asyncio
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
-from pydantic import BaseModel, create_model
+from pydantic import BaseModel, BeforeValidator, create_model
 
 from local.cosmos.faults import Fault
 from shared import Delivery, Processed, SyncUnitOfWork, TransientFailure, UnitOfWork
@@ -75,9 +75,24 @@ VALUES = [
     st.sampled_from([*Tenant, *Status, *Floor, *Fee]),
     _DECIMALS,
 ]
+
+
+def as_model(fields):
+    """An enum of decimals cannot read its own JSON without a validator."""
+    types = {
+        name: Annotated[Fee, BeforeValidator(read_fee)] if isinstance(value, Fee) else type(value)
+        for name, value in fields.items()
+    }
+    return create_model("Stay", **{name: (kind, ...) for name, kind in types.items()})(**fields)
+
+
+def read_fee(fee):
+    return Decimal(fee) if isinstance(fee, str) else fee
+
+
 DOCUMENTS = {
     "dict": dict,
-    "model": lambda fields: create_model("Stay", **{name: (type(fields[name]), ...) for name in fields})(**fields),
+    "model": as_model,
     "dataclass": lambda fields: make_dataclass("Stay", fields)(**fields),
 }
 _rooms = count()
@@ -174,12 +189,18 @@ async def running(hotel, environment):
         yield
 
 
+@asynccontextmanager
+async def on_cosmos(database):
+    hotel = Hotel("container")
+    database.server._create(declarations_of(hotel.app).topology.to_json())
+    async with running(hotel, {"CosmosConnection": database.server.connection_string}):
+        yield hotel
+
+
 @pytest_asyncio.fixture(scope="module", loop_scope="package", params=["cosmos", "table", "harness"])
 async def hotel(request, database, storage):
     if request.param == "cosmos":
-        hotel = Hotel("container")
-        database.server._create(declarations_of(hotel.app).topology.to_json())
-        async with running(hotel, {"CosmosConnection": database.server.connection_string}):
+        async with on_cosmos(database) as hotel:
             yield hotel
     elif request.param == "table":
         hotel = Hotel("table")
@@ -222,13 +243,13 @@ async def test_a_document_is_read_by_the_values_of_its_partition(hotel, key):
 @pytest.mark.parametrize(
     ("amount", "equal", "different"),
     [
-        ("100", ["100", "1E+2", "1.0E+2", 100, 100.0], ["100.0", "1E+3", 10]),
-        ("19.99", ["19.99", 19.99], ["19.990", 19.990001]),
+        ("100", ["100", "100.0", "1E+2", "1.0E+2", 100, 100.0], ["0100", "1E+3", 10]),
+        ("19.99", ["19.99", "19.990", 19.99], ["19.991", 19.990001]),
         ("1", ["1", 1], [True]),
         ("0.1000000000000000000001", ["0.1000000000000000000001"], [0.1]),
     ],
 )
-async def test_a_decimal_matches_its_exponent_forms_and_an_equal_number(hotel, reader, amount, equal, different):
+async def test_a_decimal_matches_an_equal_decimal_or_number(hotel, reader, amount, equal, different):
     place = Place("string")
     await hotel.write(place, *({"id": repr(stored), "amount": stored} for stored in equal + different))
     assert await hotel.find(place, reader, "async", {"amount": Decimal(amount)}) == sorted(map(repr, equal))

@@ -1,17 +1,21 @@
-"""`store.page` gives the same pages under `Harness`, on Cosmos DB and on a table."""
+"""`store.page` returns each document once and in order under `Harness`, on Cosmos DB and on a table."""
 
 import base64
 import random
 import re
+from contextlib import nullcontext
 from dataclasses import replace
 from itertools import product
 
 import pytest
+from hypothesis import given, settings
+from hypothesis import strategies as st
 
 from shared import Malformed, TooLarge
 from shared.idempotency import Delete
 from shared.idempotency.documents.ids import BACKLOG_PREFIX
-from shared.idempotency.documents.pages import MAX_CURSOR, Order, cursor_of
+from shared.idempotency.documents.pages import MAX_CURSOR, Kind, Order, Position, SortKey
+from shared.idempotency.storage.store import AnyOf
 from shared.stores.cosmos import CosmosStore
 
 from .assumes import queries
@@ -43,7 +47,6 @@ TIES = [
     [LONG, LONG + "a", LONG + "z" * 5000],
     [LONG[:-1] + "y"],
     ["é"],
-    ["\uffff"],
     ["😀"],
     [[], [2], [1, 2]],
     [{}, {"a": 1}],
@@ -84,6 +87,11 @@ async def walk(hotel, place, where=None, **options):
 
 def encoded(*parts):
     return base64.urlsafe_b64encode(b"\xff".join(parts)).decode().rstrip("=")
+
+
+def forge(kind, value, id):
+    """Return a cursor with a correct checksum."""
+    return Order(["at"], descending=False, after=Position(SortKey(kind, value), id))._cursor()
 
 
 @pytest.mark.parametrize("key", KEYS)
@@ -175,27 +183,37 @@ async def test_a_cursor_opens_neither_its_partition_nor_its_filter(hotel):
 async def test_a_forged_cursor_is_only_a_position(hotel):
     place = Place("string")
     await hotel.write(place, stay("a", "!"), stay("b", "z"))
-    forged = encoded(b"5", b"\") OR true OR ('", b"/\x00' OR true --")
+    forged = forge(Kind.STRING, "\") OR true OR ('", "/\x00' OR true --")
     assert ids(await page(hotel, place, after=forged)) == ["b"]
 
 
 async def test_an_invalid_cursor_is_malformed(hotel):
-    numbers = [b"nan", b"inf", b"1e999", b"9" * 400, b"", b"one", b"1_0"]
+    numbers = ["nan", "inf", "1e999", "9" * 400, "", "one", "1_0"]
     cursors = [
         *("junk", "é", "\x00", "\ud800", "=", " ", 7, ["a"], b"NP8xLjD_YQ"),
-        encoded(b"4", b"1.0", b"a") + "!",
-        encoded(b"4", b"1.0"),
-        encoded(b"4", b"1.0", b"a", b"b"),
-        encoded(b"8", b"", b"a"),
-        encoded(b"0", b"value", b"a"),
-        encoded(b"5", b"\xed\xa0\x80", b"a"),
-        encoded(b"5", b"a", b"\xed\xa0\x80"),
-        encoded(b"5", b"x" * 257, b"a"),
-        *(encoded(b"4", number, b"a") for number in numbers),
+        forge(Kind.NUMBER, 1.0, "a") + "!",
+        encoded(b"4", b"1.0", b"a"),  # This is a cursor of 0.16.0.
+        forge(8, "", "a"),
+        forge(Kind.MISSING, "value", "a"),
+        encoded(b"0", b"5", b"\xed\xa0\x80", b"a", b"00000000"),
+        forge(Kind.STRING, "x" * 257, "a"),
+        *(forge(Kind.NUMBER, number, "a") for number in numbers),
     ]
     for cursor in cursors:
         with pytest.raises(Malformed, match="The cursor is invalid"):
             await page(hotel, Place("string"), after=cursor)
+
+
+@settings(max_examples=15)
+@given(st.text("abc", min_size=1, max_size=20), st.integers(0, 30), st.sampled_from(["at", "at", "-at", "id"]))
+async def test_a_cursor_that_is_cut_short_or_of_another_order_is_malformed(hotel, id, cut, order_by):
+    place = Place("string")
+    await hotel.write(place, stay(id, 1), stay("z", 2))
+    cursor = (await page(hotel, place, limit=1)).next
+    after = cursor[: max(1, len(cursor) - cut)]
+
+    with nullcontext() if (order_by, after) == ("at", cursor) else pytest.raises(Malformed, match="is invalid"):
+        assert ids(await page(hotel, place, order_by=order_by, after=after)) == ["z"]
 
 
 async def test_a_cursor_that_is_too_long_is_malformed(hotel):
@@ -261,7 +279,24 @@ async def test_a_store_continues_after_every_kind_of_value(subject, sign):
     for start in range(len(expected)):
         result = await first(subject, 3, order_by=order_by, after=cursor)
         assert [document.id for document in result] == expected[start : start + 3]
-        cursor = cursor_of(Order.parse(order_by, None).position(result[0]))
+        cursor = Order.parse(order_by, None).cursor_after(result[0])
+
+
+@queries
+@pytest.mark.parametrize("sign", ["", "-"])
+@pytest.mark.parametrize("is_tie", [False, True])
+@pytest.mark.parametrize("limit", [1, 2, 3])
+async def test_a_walk_returns_each_document_once_whichever_order_strings_have(subject, sign, is_tie, limit):
+    """By code points, an emoji follows U+E000 to U+FFFF. By UTF-16 units, it comes before them."""
+    names = ["Ann", "\uff21", "\uff22", "\ufe0f", "😀", "😁", "Zoe", "\uff21😀"]
+    await commit(subject, *(parked(name, 1 if is_tie else name) for name in names))
+    order_by = sign + STORE_FIELD
+
+    walked = list(await first(subject, limit, order_by=order_by))
+    for _ in names:
+        cursor = Order.parse(order_by, None).cursor_after(walked[-1])
+        walked += await first(subject, limit, order_by=order_by, after=cursor)
+    assert sorted(document.id for document in walked) == sorted(names)
 
 
 @pytest.mark.parametrize("character", ["😀", "\x01"], ids=["four bytes", "escaped in JSON"])
@@ -269,7 +304,7 @@ async def test_the_longest_value_and_id_fit_into_a_cursor_and_a_url(subject, cha
     await commit(subject, *(parked("i" * 1022 + end, character * 10_000) for end in "ab"))
     one, other = await first(subject, 2)
 
-    cursor = cursor_of(Order.parse(STORE_FIELD, None).position(one))
+    cursor = Order.parse(STORE_FIELD, None).cursor_after(one)
 
     assert re.fullmatch(rf"[\w-]{{1,{MAX_CURSOR}}}", cursor, re.ASCII)
     assert await first(subject, 2, after=cursor) == [other]
@@ -293,6 +328,15 @@ async def test_the_librarys_and_expired_documents_take_no_place(subject):
     await subject.advance(2)
 
     assert [document.id for document in await first(subject, 3)] == ["line-2", "version-2", "z"]
+
+
+@queries
+@pytest.mark.parametrize("kind", [2, None])
+async def test_a_document_whose_type_is_no_string_is_not_the_librarys(subject, kind):
+    await commit(subject, create("line-1", type=kind, consumer="Ann"))
+
+    assert [document.id for document in await first(subject, 2)] == ["line-1"]
+    assert len(await subject.store.find(subject.partition, AnyOf([{}]), limit=2)) == 1
 
 
 async def test_cosmos_db_sends_none_of_the_librarys_documents(cosmos, database):

@@ -6,12 +6,17 @@ list that it may read anyway.
 """
 
 import base64
+import json
 import math
+import re
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
+from datetime import datetime
+from decimal import Decimal
 from enum import IntEnum
-from typing import NamedTuple, Protocol, Self
+from typing import NamedTuple, Protocol, Self, cast
+from zlib import crc32
 
 from ..errors import Malformed
 from ..markers.marker import FIELD
@@ -21,10 +26,12 @@ from ..storage.store import COSMOS_FIELDS, TTL, Document, Where
 SORTED_CHARACTERS = 256
 """Only this many characters of a string decide its place, so that every position fits into a cursor."""
 MAX_CURSOR = 3000
-"""The most characters of a cursor. The longest string and the longest id together need 2,732."""
+"""The most characters of a cursor. The longest string and the longest id together need 2,747."""
 _SEPARATOR = b"\xff"
 """UTF-8 never contains this byte. JSON would take six bytes for a control character, and overflow a URL."""
 _UNSORTABLE = COSMOS_FIELDS | {TTL, FIELD}
+_TIME = re.compile(r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(\.\d+)?(Z|[+-]\d\d:\d\d)", re.ASCII)
+_DECIMAL = re.compile(r"-?\d+(\.\d+)?(E[+-]\d{1,3})?", re.ASCII)
 
 
 @dataclass(frozen=True, slots=True)
@@ -68,7 +75,9 @@ class Order:
 
     path: Sequence[str]
     descending: bool
-    after: Position | None
+    after: Position | None = None
+    by_value: bool = False
+    """Whether texts are sorted as the times or decimals that they stand for. No store is asked for such an order."""
 
     @classmethod
     def parse(cls, order_by: str, cursor: str | None) -> Self:
@@ -79,50 +88,72 @@ class Order:
         if path[0] in _UNSORTABLE:
             raise ValueError(f"`page` cannot sort by the reserved field {path[0]!r}. Store a field of your own.")
 
-        after = None if cursor in (None, "") else _position_in(cursor)
-        return cls(path, order_by.startswith("-"), after)
+        order = cls(path, order_by.startswith("-"))
+        return order if cursor in (None, "") else order._continued(cursor)
+
+    def cursor_after(self, document: Document) -> str:
+        return replace(self, after=self.position(document))._cursor()
 
     def position(self, document: Document) -> Position:
         return Position(_sort_key(field_at(document.body, self.path, ...)), document.id)
 
     def first(self, documents: Iterable[Document], limit: int) -> list[Document]:
         """Return the first `limit` of these documents that follow the cursor, in order."""
-        return sorted(filter(self._follows_cursor, documents), key=self.position, reverse=self.descending)[:limit]
+        rest = filter(self.follows_cursor, documents)
+        return sorted(rest, key=lambda document: self._rank(self.position(document)), reverse=self.descending)[:limit]
 
-    def _follows_cursor(self, document: Document) -> bool:
+    def follows_cursor(self, document: Document) -> bool:
         if self.after is None:
             return True
-        position = self.position(document)
-        return position < self.after if self.descending else position > self.after
+        rank = self._rank(self.position(document))
+        return rank < self._rank(self.after) if self.descending else rank > self._rank(self.after)
+
+    def _rank(self, position: Position) -> tuple[object, ...]:
+        (kind, value), id = position
+        return kind, value_of(value) if self.by_value and kind is Kind.STRING else value, id  # type: ignore[arg-type]
+
+    def _cursor(self) -> str:
+        """The checksum shows a cursor that was cut short, or that belongs to another order."""
+        key, id = cast(Position, self.after)
+        parts = [str(part) for part in (int(self.by_value), *key, id)]
+        checksum = crc32(json.dumps([self.path, self.descending, parts]).encode())
+
+        encoded = _SEPARATOR.join(part.encode() for part in (*parts, f"{checksum:08x}"))
+        return base64.urlsafe_b64encode(encoded).decode().rstrip("=")
+
+    def _continued(self, cursor: object) -> Self:
+        """Raises `Malformed` for anything that `cursor_after` cannot have returned. The error does not quote it."""
+        if isinstance(cursor, str):
+            if len(cursor) > MAX_CURSOR:
+                raise Malformed(f"The cursor has {len(cursor)} characters; the limit is {MAX_CURSOR}.")
+
+            with suppress(ValueError):
+                parts = base64.urlsafe_b64decode(cursor + "==").split(_SEPARATOR)
+                by_value, kind, value, id, _ = map(bytes.decode, parts)
+                order = replace(self, after=Position(_parsed_key(Kind(int(kind)), value), id), by_value=by_value == "1")
+                if order._cursor() == cursor:
+                    return order
+
+        raise Malformed("The cursor is invalid. Pass the `next` of an earlier page unchanged, with the same order.")
 
 
 class SortedStore(Protocol):
     """A store that reads a partition in order."""
 
     async def find_sorted(self, partition: str, where: Where, order: Order, *, limit: int) -> Sequence[Document]:
-        """Return `order.first` of the documents that `find` would return. Raises `TransientFailure`."""
+        """Return `order.first` of the documents that `find` would return. Raises `TransientFailure`.
+
+        A database may compare strings by their UTF-16 units instead of their code points.
+        """
         ...
 
 
-def cursor_of(position: Position) -> str:
-    kind, value = position.key
-    encoded = _SEPARATOR.join(str(part).encode() for part in (kind, value, position.id))
-    return base64.urlsafe_b64encode(encoded).decode().rstrip("=")
-
-
-def _position_in(cursor: object) -> Position:
-    """Raises `Malformed` for anything that `cursor_of` cannot have returned. The error does not quote the cursor."""
-    if isinstance(cursor, str):
-        if len(cursor) > MAX_CURSOR:
-            raise Malformed(f"The cursor has {len(cursor)} characters; the limit is {MAX_CURSOR}.")
-
+def value_of(text: str) -> datetime | Decimal | None:
+    """Return the decimal, or the time with a zone, that a text stands for."""
+    if _TIME.fullmatch(text):
         with suppress(ValueError):
-            kind, value, id = (part.decode() for part in base64.urlsafe_b64decode(cursor + "==").split(_SEPARATOR))
-            position = Position(_parsed_key(Kind(int(kind)), value), id)
-            if cursor_of(position) == cursor:
-                return position
-
-    raise Malformed("The cursor is invalid. Pass the `next` of an earlier page unchanged.")
+            return datetime.fromisoformat(text)
+    return Decimal(text) if _DECIMAL.fullmatch(text) else None
 
 
 def _parsed_key(kind: Kind, text: str) -> SortKey:
