@@ -65,7 +65,10 @@ class Hold(BaseModel):
 @app.on_http("accounts/{account}/holds/{hold_id}", container=accounts, partition="account")
 async def cancel(_: bytes, work: UnitOfWork, hold_id: UUID) -> None:
     assert_type(await work.get(str(hold_id), Hold), Hold | None)
+    assert_type(await work.find({"status": "open"}, Hold), list[Hold])
+    assert_type(await work.find({"status": "open"}, limit=5), list[dict[str, Any]])
     assert_type(work.delivery.caller, str)
+    await work.find({}, dict)  # type: ignore[type-var]
     await work.get("hold", {})  # type: ignore[call-overload]
     await work.get("hold", dict)  # type: ignore[type-var]
     raise Refused("You have no such hold.", status="404")  # type: ignore[arg-type]
@@ -73,3 +76,4 @@ async def cancel(_: bytes, work: UnitOfWork, hold_id: UUID) -> None:
 
 def read_hold(work: SyncUnitOfWork) -> None:
     assert_type(work.get("hold", Hold), Hold | None)
+    assert_type(work.find({}, Hold, limit=5), list[Hold])

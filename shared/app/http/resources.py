@@ -9,6 +9,7 @@ from ...idempotency import Body, Json, Malformed, Rejection
 from ...idempotency.documents.ids import document_id
 from ...idempotency.storage.partition_key import PartitionKey
 from ...idempotency.storage.serialization import to_json
+from ..checks.round_trip import MODELS
 from ..handles import Container
 from ..messages.parsing import body_parser
 
@@ -41,7 +42,7 @@ class ModelReader:
     key: PartitionKey
 
     def __call__(self, name: str, body: bytes) -> Body:
-        document = dict(to_json(body_parser(self.model)(body)))
+        document = dict(to_json(body_parser(self.model)(body), MODELS.check))
         # If the client omitted an optional id or partition key, remove its None value so that the URL's id is used.
         own = {"id", *(level.names[0] for level in self.key.levels)}
         document = {field: value for field, value in document.items() if value is not None or field not in own}

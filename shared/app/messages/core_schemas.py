@@ -82,12 +82,6 @@ def converts_input(node: Node) -> bool:
     return bool(node.get("custom_init"))
 
 
-def has_custom_serializer(node: Node) -> bool:
-    """Return whether the app's own code decides how the value is written."""
-    function = node.get("serialization", {}).get("function")
-    return function is not None and not _is_pydantics(function)
-
-
 def _is_pydantics(function: object) -> bool:
     function = getattr(function, "func", function)  # functools.partial
     return str(getattr(function, "__module__", "")).partition(".")[0] == "pydantic"

@@ -1,0 +1,91 @@
+"""Reads documents into the app's models, and remembers each read's id and class for the writes that follow.
+
+A model can spell an id in its own way: `id: UUID` writes capitals in lower case. The handler would then read one
+document and write another. So a read that finds nothing tries the model's spelling, and an update that would still
+reach another document is refused. It is not redirected, because a handler that moves a document would then lose it.
+"""
+
+from collections.abc import Callable
+from typing import Any, Protocol, Self
+
+from ..diagnostics.mistakes import LikelyMistake
+from ..storage.partition_key import PartitionKey
+from ..storage.store import Body
+from .inherited_ttl import tie_to_model
+
+
+class Model(Protocol):
+    """A pydantic model. The core does not import pydantic."""
+
+    @classmethod
+    def model_validate(cls, document: Any, /) -> Self: ...
+
+
+class Models:
+    """Converts documents to models. The app extends it with what needs pydantic."""
+
+    def read(self, model: type[Any], document: Body, key: PartitionKey | None) -> Any:  # noqa: ARG002
+        """Return the instance for a document. Raises `ValueError` if that does not fit."""
+        return model.model_validate(document)
+
+    def check(self, model: object, written: Any, stored: Body | None = None, key: PartitionKey | None = None) -> None:
+        """Raise `LikelyMistake` if `read` would not restore the model from `written`, which replaces `stored`."""
+
+    def id_of(self, model: type[Any], id: str, fields: Body | None = None) -> str:  # noqa: ARG002
+        """Return the id under which the model writes a document that has this id, and possibly these other fields."""
+        return id
+
+
+def check_class(model: object) -> None:
+    if not (isinstance(model, type) and hasattr(model, "model_validate")):
+        raise TypeError(
+            "The argument after the id or the filter must be a pydantic model's class. "
+            "For a default, write `or` and the default after the call."
+        )
+
+
+class TypedReads:
+    """What one run has read into models."""
+
+    def __init__(self, key: PartitionKey) -> None:
+        self.models = Models()
+        self._key = key
+        self.classes: dict[str, set[type]] = {}
+        """The classes into which the handler has read each document."""
+        self.spellings: dict[str, str] = {}
+        """For an id that has no document, the model's spelling of it, which was read instead."""
+        self._origins: dict[str, set[str]] = {}
+        """For an id that a model writes, the other ids that the handler has read and that become this one."""
+        self._examined: dict[type, set[str]] = {}
+        """The read ids that `_origins` covers, for each class that was written."""
+
+    def read(self, model: type[Model], document: dict[str, Any]) -> object:
+        id = document["id"]
+        instance = self.models.read(model, document, self._key)
+        tie_to_model(instance, document)
+
+        self.classes.setdefault(id, set()).add(model)
+        for examined in self._examined.values():
+            examined.discard(id)
+        return instance
+
+    def check_id(self, kind: type, written: Body, seen: set[str], current: Callable[[str], Body | None]) -> None:
+        """Raise `LikelyMistake` if this write is an update of a document that the handler has read under another id.
+
+        A document that was read as a dict counts as one of the written class, since the handler may have converted it.
+        """
+        id = written["id"]
+        examined = self._examined.setdefault(kind, set())
+        for read in seen - examined - {id}:
+            examined.add(read)
+            for model in self.classes.get(read, (kind,)):
+                if (spelling := self.models.id_of(model, read, current(read) or written)) != read:
+                    self._origins.setdefault(spelling, set()).add(read)
+
+        for read in self._origins.get(id, ()):
+            if id not in seen or current(read):
+                raise LikelyMistake(
+                    f"The handler read document {read!r}, but its model writes that id as {id!r}, which is another "
+                    "document. Read it as `work.get(id, Model)`, or declare the id as a plain str. "
+                    "To move a document to the new id, use `create` and `delete`."
+                )
