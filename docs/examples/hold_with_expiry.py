@@ -29,7 +29,7 @@ type HoldId = Annotated[str, Field(pattern=r"^hold-[0-9a-f]+$")]  # A URL must n
 type State = Literal["held", "confirmed", "cancelled", "lapsed", "unpaid"]
 
 
-class Hold(BaseModel, validate_assignment=True):
+class Hold(BaseModel):
     id: str
     show: str
     seat: int
