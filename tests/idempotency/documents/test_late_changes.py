@@ -12,7 +12,7 @@ from typing import Any
 from unittest.mock import patch
 
 import pytest
-from pydantic import BaseModel, ConfigDict, Field, computed_field, field_serializer
+from pydantic import BaseModel, ConfigDict, Field, computed_field, field_serializer, field_validator
 
 from shared.idempotency import Effect, LikelyMistake, OutboxMessage, Processed, Reason
 from shared.idempotency.documents import staging
@@ -160,7 +160,12 @@ class Encrypted(BaseModel):
 
     @field_serializer("iban")
     def with_a_new_nonce(self, value):
-        return token_hex(12) + value[::-1]
+        return f"{token_hex(12)}:{value[::-1]}"
+
+    @field_validator("iban")
+    @classmethod
+    def decrypted(cls, value):
+        return value.partition(":")[2][::-1] or value
 
 
 class Seat(BaseModel):
@@ -296,6 +301,11 @@ async def test_the_check_neither_compares_nor_converts_a_value_of_the_app(is_rep
         id: str = "reading"
         samples: Array
         mean: float = math.nan
+
+        @field_validator("samples", "mean", mode="plain")
+        @classmethod
+        def from_text(cls, value):
+            return Array()
 
         @field_serializer("samples", "mean")
         def as_text(self, value):
