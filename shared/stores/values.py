@@ -13,7 +13,10 @@ from ..idempotency.errors import UnstorableValue
 from ..idempotency.storage.flattening import are_many_dicts, items_of, values_of
 from ..idempotency.storage.partition_key import MAX_EXACT_INTEGER
 
-_CONVERT = 'Convert it first. If it comes from a pydantic model, use model_dump(mode="json", by_alias=True).'
+_CONVERT = (
+    'Convert it first. If it comes from a pydantic model, use model_dump(mode="json", by_alias=True), '
+    "but get_secret_value() for a secret, which that writes as asterisks."
+)
 _CONTAINERS = (dict, list, tuple)
 _LONGEST_CHARACTER = 6
 """The most bytes that one byte of UTF-8 takes in JSON, which is the length of an escaped control character."""

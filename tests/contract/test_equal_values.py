@@ -5,7 +5,7 @@ from decimal import Decimal
 from itertools import batched, chain
 
 import pytest
-from hypothesis import given, settings
+from hypothesis import assume, given, settings
 from hypothesis import strategies as st
 from pydantic import BaseModel, create_model
 
@@ -132,13 +132,14 @@ async def test_a_typed_update_keeps_the_text_of_a_time_unless_that_has_changed(h
 
 @settings(max_examples=40)
 @given(
-    st.sampled_from([times(), decimals(places=(1, 2))]).flatmap(
+    st.sampled_from([times(), decimals(places=(0, 1, 2))]).flatmap(
         lambda values: st.lists(values, min_size=2, max_size=8)
     ),
     st.integers(1, 8),
     st.sampled_from(["at", "-at"]),
 )
 async def test_a_list_is_in_the_order_of_its_values_or_is_refused(hotel, stored, limit, order_by):
+    assume(isinstance(stored[0], datetime) or any("." in f"{value:f}" for value in stored))  # Others may be codes.
     place = Place("string")
     await hotel.write(place, *(stay(str(number), value) for number, value in enumerate(stored)))
     may_see_only_a_part = isinstance(stored[0], datetime) and len(stored) > limit + 1
@@ -186,6 +187,12 @@ async def test_digits_without_any_point_sort_as_text(hotel):
     assert ids(await page(hotel, place)) == ["a", "b"]
 
 
+async def test_whole_amounts_on_the_first_page_do_not_hide_a_higher_one_with_a_point(hotel):
+    place = Place("string")
+    await hotel.write(place, stay("a", Decimal(90)), stay("b", Decimal(80)), stay("c", Decimal("100.50")))
+    assert await walk(hotel, place, order_by="-at", limit=1) == [["c"], ["a"], ["b"]]
+
+
 async def test_a_list_that_can_no_longer_be_sorted_by_value_must_begin_again(hotel):
     place = Place("string")
     await hotel.write(place, stay("a", Decimal("9.5")), stay("b", Decimal("10.5")))
@@ -197,11 +204,21 @@ async def test_a_list_that_can_no_longer_be_sorted_by_value_must_begin_again(hot
 
 
 @pytest.mark.parametrize("hotel", ["cosmos"], indirect=True)
-async def test_a_page_of_times_in_one_zone_takes_one_query(hotel, database):
+@pytest.mark.parametrize(
+    ("value_of", "order_by", "queries"),
+    [
+        (lambda number: NINE + timedelta(hours=number), "at", 3),
+        ("00{}".format, "at", 3),
+        (str, "id", 3),
+        (str, "at", 4),
+    ],
+    ids=["times in one zone", "codes with zeros", "ids", "digits"],
+)
+async def test_only_a_list_that_may_not_sort_as_text_is_read_whole(hotel, database, value_of, order_by, queries):
     place = Place("string")
-    await hotel.write(place, *(stay(str(hours), NINE + timedelta(hours=hours)) for hours in range(5)))
-    await page(hotel, place, limit=2)
-    assert len(database.requests(str(place.partition), "Query")) == 1
+    await hotel.write(place, *(stay(str(number), value_of(number)) for number in range(6)))
+    await walk(hotel, place, order_by=order_by, limit=2)
+    assert len(database.requests(str(place.partition), "Query")) == queries
 
 
 async def test_a_whole_float_is_read_as_its_store_returns_it(hotel, request):

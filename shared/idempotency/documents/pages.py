@@ -31,7 +31,7 @@ _SEPARATOR = b"\xff"
 """UTF-8 never contains this byte. JSON would take six bytes for a control character, and overflow a URL."""
 _UNSORTABLE = COSMOS_FIELDS | {TTL, FIELD}
 _TIME = re.compile(r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(\.\d+)?(Z|[+-]\d\d:\d\d)", re.ASCII)
-_DECIMAL = re.compile(r"-?\d+(\.\d+)?(E[+-]\d{1,3})?", re.ASCII)
+_DECIMAL = re.compile(r"-?(0|[1-9]\d*)(\.\d+)?(E[+-]\d{1,3})?", re.ASCII)
 
 
 @dataclass(frozen=True, slots=True)

@@ -5,13 +5,18 @@ document and write another. So a read that finds nothing tries the model's spell
 reach another document is refused. It is not redirected, because a handler that moves a document would then lose it.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from typing import Any, Protocol, Self
 
 from ..diagnostics.mistakes import LikelyMistake
 from ..storage.partition_key import PartitionKey
 from ..storage.store import Body
 from .inherited_ttl import tie_to_model
+from .models.classes import describe, is_model_class
+from .models.hints import parts_of
+
+_KEEP_OR_MOVE = "Declare the id as a plain str, or move the document to the new id with `create` and `delete`."
+_READ_AS_MODEL = "Read it with `work.get(id, Model)`, which also tries the model's spelling."
 
 
 class Model(Protocol):
@@ -42,6 +47,18 @@ def check_class(model: object) -> None:
             "The argument after the id or the filter must be a pydantic model's class. "
             "For a default, write `or` and the default after the call."
         )
+
+
+def check_stored_names(model: type, paths: Iterable[str]) -> None:
+    """Raise `LikelyMistake` if a filter names an attribute that is stored under another name. It would find nothing."""
+    for path in paths:
+        classes = [model]
+        for name in path.split("."):
+            fields = [field for kind in classes if is_model_class(kind) for field in describe(kind).fields]
+            stored = [field for field in fields if field.name == name]
+            if not stored and (renamed := next((field for field in fields if field.attribute == name), None)):
+                raise LikelyMistake(f"`find` compares stored fields, so write {renamed.name!r} instead of {name!r}.")
+            classes = [part for field in stored for part in parts_of(field.hint) if isinstance(part, type)]
 
 
 class TypedReads:
@@ -86,6 +103,5 @@ class TypedReads:
             if id not in seen or current(read):
                 raise LikelyMistake(
                     f"The handler read document {read!r}, but its model writes that id as {id!r}, which is another "
-                    "document. Read it as `work.get(id, Model)`, or declare the id as a plain str. "
-                    "To move a document to the new id, use `create` and `delete`."
+                    f"document. {_KEEP_OR_MOVE if current(read) else _READ_AS_MODEL}"
                 )

@@ -25,7 +25,7 @@ async def page_of(store: SortedStore, partition: str, where: Where, order: Order
     """Return a page in the order of its values, or raise `ValueError` if it can be seen to be in another."""
     found = [] if order.by_value else await store.find_sorted(partition, where, order, limit=limit + 1)
 
-    if order.by_value or _is_doubtful(_texts_in(found, order)):
+    if order.by_value or _is_doubtful(_texts_in(found, order), order):
         whole = found
         if order.after or len(found) > limit:
             from_start = Order(order.path, order.descending)
@@ -52,16 +52,21 @@ def _texts_in(documents: Sequence[Document], order: Order) -> list[str]:
 
 
 def _values_of(texts: Sequence[str]) -> list[Any]:
-    """Return the values of these texts if all are times, or all are decimals."""
+    """Return the values of these texts if all are times, or all are decimals. Digits without any point may be codes."""
     values = list(map(value_of, texts))
-    return values if set(map(type, values)) in ({datetime}, {Decimal}) else []
+    kinds = set(map(type, values))
+    return values if kinds == {datetime} or (kinds == {Decimal} and "." in "".join(texts)) else []
 
 
-def _is_doubtful(texts: Sequence[str]) -> bool:
+def _is_doubtful(texts: Sequence[str], order: Order) -> bool:
     """Return whether these texts suggest that their list does not sort as text."""
     values = _values_of(texts)
-    if values and isinstance(values[0], Decimal):
-        return "." in "".join(texts)  # Digits without any point may be codes.
+    if not values:
+        # The first page of 90, 80 and 100.50 can show only whole numbers. Later pages follow what it has found out.
+        may_be_amounts = bool(texts) and all(isinstance(value_of(text), Decimal) for text in texts)
+        return may_be_amounts and not order.after and order.path != ["id"]
+    if isinstance(values[0], Decimal):
+        return True
     return len({time.utcoffset() for time in values}) > 1 or _is_disordered(values, timedelta())
 
 

@@ -9,6 +9,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 from pydantic import AfterValidator, BaseModel, Field, StringConstraints, create_model, model_validator
+from pydantic.alias_generators import to_camel
 
 from shared import LikelyMistake
 
@@ -247,6 +248,26 @@ async def test_a_ttl_that_cannot_be_none_gets_its_default():
     assert (await desk.get("d", create_model("Hold", ttl=(int, 600)))).ttl == 600
 
 
-async def test_the_argument_after_a_filter_must_be_a_model():
-    with pytest.raises(TypeError, match="pydantic model's class"):
-        await Desk().run(lambda work: work.find({}, 10))
+@pytest.mark.parametrize(("arguments", "advice"), [(({}, 10), "pydantic model's class"), ((Account,), "its filter")])
+async def test_find_takes_a_filter_and_then_a_model(arguments, advice):
+    with pytest.raises(TypeError, match=advice):
+        await Desk().run(lambda work: work.find(*arguments))
+
+
+class Guest(BaseModel, alias_generator=to_camel, validate_by_name=True):
+    first_name: str
+    main_guest: "Guest | None" = None
+
+
+@pytest.mark.parametrize("path", ["first_name", "main_guest.firstName", "mainGuest.first_name"])
+async def test_a_filter_that_names_an_attribute_instead_of_its_stored_field_is_refused(path):
+    with pytest.raises(LikelyMistake, match=r"write '(firstName|mainGuest)' instead"):
+        await Desk().run(lambda work: work.find({path: "Ada"}, Guest))
+
+
+@pytest.mark.parametrize("path", ["firstName", "mainGuest.firstName", "undeclared.first_name"])
+async def test_a_filter_may_name_any_stored_field(path):
+    desk = Desk()
+    ada = {"firstName": "Ada"}
+    await desk.seed({"id": "d", **ada, "mainGuest": ada, "undeclared": {"first_name": "Ada"}})
+    assert len(await desk.run(lambda work: work.find({path: "Ada"}, Guest))) == 1

@@ -304,7 +304,7 @@ async def test_the_check_neither_compares_nor_converts_a_value_of_the_app(is_rep
 
         @field_validator("samples", "mean", mode="plain")
         @classmethod
-        def from_text(cls, value):
+        def from_text(cls, _value):
             return Array()
 
         @field_serializer("samples", "mean")
