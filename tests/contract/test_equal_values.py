@@ -193,6 +193,15 @@ async def test_whole_amounts_on_the_first_page_do_not_hide_a_higher_one_with_a_p
     assert await walk(hotel, place, order_by="-at", limit=1) == [["c"], ["a"], ["b"]]
 
 
+async def test_a_time_that_belongs_to_an_earlier_page_is_not_skipped(hotel):
+    place = Place("string")
+    texts = ["2027-03-01T09:00:00Z", "2027-03-01T09:10:00Z", "2027-03-01T17:00:00+09:00"]
+    await hotel.write(place, *map(stay, "abc", texts))
+
+    with pytest.raises(ValueError, match="cannot put this list in order"):
+        await walk(hotel, place, limit=1)
+
+
 async def test_a_list_that_can_no_longer_be_sorted_by_value_must_begin_again(hotel):
     place = Place("string")
     await hotel.write(place, stay("a", Decimal("9.5")), stay("b", Decimal("10.5")))

@@ -8,7 +8,7 @@ from dataclasses import replace
 from itertools import product
 
 import pytest
-from hypothesis import given, settings
+from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
 from shared import Malformed, TooLarge
@@ -206,6 +206,7 @@ async def test_an_invalid_cursor_is_malformed(hotel):
 
 @settings(max_examples=15)
 @given(st.text("abc", min_size=1, max_size=20), st.integers(0, 30), st.sampled_from(["at", "at", "-at", "id"]))
+@example("a", 0, "-at")
 async def test_a_cursor_that_is_cut_short_or_of_another_order_is_malformed(hotel, id, cut, order_by):
     place = Place("string")
     await hotel.write(place, stay(id, 1), stay("z", 2))

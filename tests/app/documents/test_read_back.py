@@ -32,6 +32,7 @@ from pydantic import (
     SecretBytes,
     SecretStr,
     SerializeAsAny,
+    StrictFloat,
     computed_field,
     create_model,
     model_validator,
@@ -112,6 +113,7 @@ TYPES = [
     (int, [0, 7]),
     (float, [0.1]),
     (Annotated[str, AfterValidator(str.lower)], ["", "Ä"]),
+    (Annotated[int, AfterValidator(lambda euros: euros * 100)], [0, 5]),
     (Decimal, [Decimal("1.10")]),
     (datetime, [datetime(2026, 1, 31, 9, tzinfo=UTC)]),
     (timedelta, [timedelta(seconds=90)]),
@@ -340,6 +342,21 @@ async def test_a_stored_value_is_never_read_as_the_default(stored_style, style, 
         assert (account.part if is_nested else account).balance_cents == 500
 
     assert (await refusal(desk.run(read)) is None) == (stored_style is style)
+
+
+@pytest.mark.parametrize(("kind", "expected"), [("container", int), ("table", float)])
+async def test_a_whole_float_comes_back_as_in_azure_and_its_model_is_not_refused(kind, expected):
+    app = IdempotentApp(database="shop")
+    sale = create_model("Sale", id=(str, ...), rate=(StrictFloat, ...), anything=(Any, ...))
+
+    @app.on_queue("in", container=getattr(app, kind)("sales", partition_key="/shop"), partition="id")
+    async def store(message: sale, work):
+        work.upsert(await work.get(message.id, sale) or message)
+
+    harness = Harness(app)
+    for _ in range(2):
+        assert await harness.send("in", {"id": "a", "rate": 20.0, "anything": 20.0}) == Processed(None)
+    assert type((await harness.get("sales", "a", "a"))["rate"]) is expected
 
 
 async def test_a_document_that_was_invalid_can_be_updated_but_gets_no_further_error():
