@@ -129,6 +129,7 @@ ALLOWED = [
 NEVER_SET = {
     "rejection": "None of the app's functions sees a message that has one.",
     "declared_caller": "Only an HTTP request has one, and no command sends a request again.",
+    "has_current_marker": "Only an HTTP request's entry in `legacy` has one.",
 }
 
 

@@ -11,11 +11,14 @@ from shared.idempotency.storage.store import read_latest
 
 
 async def keep_in_line(consumer, work):
+    """A handler calls this, but it stands for library code, which alone can reach a session's document."""
+    work._has_handler_started = False
     document = await work.get(line_id(consumer), for_update=True)
     if document and document["awaited"]:
         if _position(document["awaited"], work.origin.key.digest, work.delivery) != 0:
             raise Blocked("Resubmit that message first.")
         work.replace(document | {"awaited": document["awaited"][1:]})
+    work._has_handler_started = True
 
 
 async def record(consumer, store, partition, key, delivery, outcome, limit):
