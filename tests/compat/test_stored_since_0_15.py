@@ -126,6 +126,7 @@ async def test_a_renewed_once_key_outlives_its_first_retention(clinic, monkeypat
 @pytest.fixture
 def once(release, monkeypatch):
     monkeypatch.setenv("AzureWebJobsStorage", release.settings["AzureWebJobsStorage"])
+    monkeypatch.setenv("WEBSITE_AUTH_ENABLED", "True")
     return OnceApp("processed again")
 
 
