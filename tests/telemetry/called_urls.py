@@ -50,20 +50,28 @@ def call_provider(base):
 
     from shared.app import IdempotentApp
 
-    async def call_async(url):
-        async with httpx.AsyncClient() as client, aiohttp.ClientSession() as session:
+    # The suite has no certificates, which httpx would load even for plain HTTP.
+    async def with_async_httpx(url):
+        async with httpx.AsyncClient(trust_env=False) as client:
             await client.get(url)
+
+    async def with_aiohttp(url):
+        async with aiohttp.ClientSession() as session:
             await session.get(url)
 
+    clients = {
+        "httpx": lambda url: httpx.get(url, trust_env=False),
+        "async-httpx": lambda url: asyncio.run(with_async_httpx(url)),
+        "aiohttp": lambda url: asyncio.run(with_aiohttp(url)),
+        "requests": lambda url: requests.get(url, timeout=10),
+        "urllib3": lambda url: urllib3.request("GET", url),
+        "urllib": urllib.request.urlopen,
+    }
+
     IdempotentApp()
-    for path in ("", "moved", "dropped"):
-        for get in (
-            httpx.get,
-            lambda url: requests.get(url, timeout=10),
-            lambda url: urllib3.request("GET", url),
-            urllib.request.urlopen,
-            lambda url: asyncio.run(call_async(url)),
-        ):
+    for name, get in clients.items():
+        get(f"{base}/{name}?key=SECRET")
+        for path in ("moved", "dropped"):
             with suppress(Exception):
                 get(f"{base}/{path}?key=SECRET")
 

@@ -32,7 +32,7 @@ async def test_no_client_exports_a_url_for_a_call_a_redirect_or_a_retry():
 
     report = await report_of("tests.telemetry.called_urls", settings=settings)
 
-    assert report["calls"] >= 15
+    assert report["calls"] >= 18
     assert "A log record." in report["exported"]
     assert "A span." in report["exported"]
     assert "SECRET" not in report["exported"]

@@ -229,8 +229,19 @@ def fields_in(value):
 @settings(max_examples=250)
 @given(models(), st.data())
 async def test_a_write_is_refused_exactly_if_the_model_would_not_be_read_back(generated, data):
-    cls, instances = generated
-    model = data.draw(st.sampled_from(instances))
+    _, instances = generated
+    await judge(data.draw(st.sampled_from(instances)))
+
+
+@pytest.mark.parametrize(("kind", "values"), TYPES)
+async def test_each_type_is_judged_correctly_on_its_own(kind, values):
+    cls = create_model("Model", id=(str, "d"), value=(kind, ...))
+    for value in values:
+        await judge(cls(value=value))
+
+
+async def judge(model):
+    cls = type(model)
     checked = Desk()
     unchecked = Desk()
 

@@ -174,6 +174,20 @@ async def test_a_function_under_once_does_not_run_after_an_unawaited_read_of_its
     assert calls == []
 
 
+async def test_a_function_under_once_does_not_run_after_an_unawaited_read_of_its_identity():
+    app = IdempotentApp(database="shop")
+    teams = app.container("teams", partition_key="/team")
+    calls = []
+
+    async def function():
+        calls.append("ran")
+
+    send = route(app, function, identity=lambda _: str(teams.store.read("t1", "stranger") is None))
+    with pytest.raises(LikelyMistake, match="was not awaited"):
+        await send(Harness(app))
+    assert calls == []
+
+
 async def test_a_check_is_not_blamed_for_a_coroutine_that_other_code_has_left_to_the_collector():
     cycle = [asyncio.sleep(0)]
     cycle.append(cycle)
