@@ -13,10 +13,8 @@ from ..idempotency.errors import UnstorableValue
 from ..idempotency.storage.flattening import are_many_dicts, items_of, values_of
 from ..idempotency.storage.partition_key import MAX_EXACT_INTEGER
 
-_CONVERT = (
-    'Convert it first. If it comes from a pydantic model, use model_dump(mode="json", by_alias=True), '
-    "but get_secret_value() for a secret, which that writes as asterisks."
-)
+_CONVERT = 'Convert it first. If it comes from a pydantic model, use model_dump(mode="json", by_alias=True).'
+_REVEAL = "Store its get_secret_value(), because model_dump would write asterisks."
 _CONTAINERS = (dict, list, tuple)
 _LONGEST_CHARACTER = 6
 """The most bytes that one byte of UTF-8 takes in JSON, which is the length of an escaped control character."""
@@ -115,7 +113,8 @@ def _check_number(value: object, place: _Path) -> None:
         if not math.isfinite(value):
             raise UnstorableValue(f"The number at {_text_of(place)} is not finite: JSON has no such number.")
     elif not isinstance(value, int):
-        raise TypeError(f"The {type(value).__name__} at {_text_of(place)} is not JSON serializable. {_CONVERT}")
+        advice = _REVEAL if hasattr(value, "get_secret_value") else _CONVERT
+        raise TypeError(f"The {type(value).__name__} at {_text_of(place)} is not JSON serializable. {advice}")
     elif abs(value) > MAX_EXACT_INTEGER:
         raise UnstorableValue(
             f"The integer at {_text_of(place)} exceeds 2^53, so Cosmos DB would round it. Store it as a string."

@@ -5,6 +5,7 @@ from http import HTTPMethod, HTTPStatus
 
 import pytest
 from hypothesis import example, given, settings
+from pydantic import SecretStr
 
 from shared.idempotency import Malformed
 from shared.idempotency.errors import Unstorable
@@ -52,6 +53,11 @@ def test_an_error_in_a_long_list_names_the_field_and_not_the_value(fields, error
 
     assert str(raised.value).startswith(text)
     assert "secret" not in str(raised.value)
+
+
+def test_the_advice_for_a_secret_does_not_store_asterisks():
+    with pytest.raises(TypeError, match="Store its get_secret_value"):
+        most_bytes([{"pin": SecretStr("4711")}], LEVELS)
 
 
 @pytest.mark.parametrize(("fields", "levels"), [({}, 2), ({"tags": []}, 3)])
