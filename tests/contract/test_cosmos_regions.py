@@ -65,6 +65,12 @@ class Account:
         self.consumer = runtime.consumers["payments"].consumer
         await self.deliver(uuid4().hex)
         self.client = await runtime.clients.cosmos()
+        self.exits.push_async_callback(self.finish_refresh)
+
+    async def finish_refresh(self):
+        """The SDK connects in the background, and asyncio leaks a connection that arrives while a server closes."""
+        if task := self.client.client_connection._global_endpoint_manager.refresh_task:
+            await task
 
     async def refresh(self):
         """Let the SDK read the account again, as it does every five minutes."""
