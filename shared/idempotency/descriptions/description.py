@@ -9,6 +9,9 @@ from collections.abc import Callable
 from enum import StrEnum
 from typing import Self
 
+LONGEST_DESCRIPTION = 2_000
+"""Where a rejection's text is cut: half of the length that Service Bus accepts as a dead-letter description."""
+
 
 class Code(StrEnum):
     """The failures that are treated differently from others with the same `Reason` or exception. Codes are stored."""
