@@ -44,11 +44,14 @@ def subscription(name, **options):
 
 
 BY_ID = Versions("version", entity="id")
+BY_PARTS = Versions("version", entity=("shop", "order"))
 CONSUMER_CASES = {
     "two queues": (queue("updated"), queue("cancelled"), True),
     "a queue and a hub": (queue("updated"), ("on_event_hub", ("changes",), {}), True),
     "two types of a topic": (subscription("a", subject="Updated"), subscription("b", subject="Cancelled"), True),
     "the partition's own id": (*(queue(name, versions=BY_ID, partition="id") for name in "ab"), True),
+    "the same parts": (queue("a", versions=BY_PARTS), queue("b", versions=BY_PARTS), True),
+    "a part is a function": (*(queue(name, versions=Versions("version", ("shop", order_of))) for name in "ab"), False),
     "each sees every version": (subscription("a"), subscription("b"), False),
     "two handlers of a queue": (queue("a", subject="Updated"), queue("a", subject="Cancelled"), False),
     "other entities": (queue("a"), queue("b", versions=Versions("version", entity="customer")), False),
@@ -111,6 +114,10 @@ HANDLER_CASES = {
     "all plain": ([handler(PLAIN, Change), handler(PLAIN, Change)], None),
     "none has versions": ([handler(model=Change), handler(model=Change)], None),
     "another entity": ([handler(STRICT), handler(Versions("version", entity="customer"))], "entities customer, order"),
+    "the same parts": ([handler(BY_PARTS), handler(BY_PARTS)], None),
+    "parts in another order": ([handler(BY_PARTS), handler(Versions("version", ("order", "shop")))], "same order"),
+    "fewer parts": ([handler(BY_PARTS), handler(PLAIN)], "entities ('shop', 'order'), order"),
+    "a part states the intent": ([handler(BY_PARTS), handler(Versions("version", ("shop", order_of)))], None),
     "the partition and an entity in it": ([handler(STRICT), handler(Versions("version", entity="tenant"))], None),
     "versions=None states the intent": ([handler(STRICT), (Change, {"versions": None})], None),
     "a function states the intent": ([handler(STRICT), handler(Versions("version", entity=order_of))], None),
@@ -140,7 +147,7 @@ def test_handlers_that_disagree_about_an_entitys_versions_are_refused(handlers, 
 
 @pytest.mark.parametrize(
     ("field", "function", "advice"),
-    [("order", order_of, "a function that returns the same id"), ("tenant", lambda _: "", 'entity=lambda _: ""')],
+    [("order", order_of, "its parsed value as a str"), ("tenant", lambda _: "", 'entity=lambda _: ""')],
 )
 async def test_the_advised_function_is_accepted_and_keeps_the_stored_counters(field, function, advice):
     def reading_two_queues(entity):

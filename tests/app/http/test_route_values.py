@@ -241,10 +241,10 @@ def test_a_handler_without_a_message_is_told_what_to_write():
         app.on_http("shops/{shop}", methods=["DELETE"], **options)(cancel)
 
 
-def test_a_webhook_is_told_where_its_route_parameters_are():
+def test_a_webhook_is_told_the_names_of_its_route_parameters():
     app, options = shop()
 
-    async def receive(event: dict, work: UnitOfWork, shop: str) -> None: ...
+    async def receive(event: dict, work: UnitOfWork, store: str) -> None: ...
 
-    with pytest.raises(DeclarationError, match=r"'shop', read work\.delivery\.properties"):
+    with pytest.raises(DeclarationError, match=r"work\)`. A parameter after `work` must be named like .*: 'shop'"):
         app.on_webhook("shops/{shop}", **options)(receive)
