@@ -1,12 +1,14 @@
 """Tests the refusal of declarations whose version counters would drop messages, or let old ones overwrite new ones."""
 
 import json
+from dataclasses import replace
+from functools import partial
 
 import pytest
 from pydantic import BaseModel
 
 from shared.app import Adapters, DeclarationError, IdempotentApp, Runtime
-from shared.idempotency import Processed, Reason, Stale, Versions
+from shared.idempotency import BodyField, Processed, Reason, Stale, TransientFailure, Versions
 from shared.stores.memory import MemoryStore
 from shared.testing import Harness
 from tests.support.counter import delivery
@@ -101,8 +103,27 @@ def declare_handlers(handlers):
 
 
 NOT_VERSIONED = "first declares versions=, but second, which shares its source, does not"
+NOT_STRICT = "first has strict versions, but second, which shares its counters, does not"
+
+
+def strict_and_plain(entity, first="tenant", second="tenant"):
+    """Return two handlers with one `entity=`, and with the partitions `first` and `second`."""
+    return [
+        handler(Versions("version", entity, strict=True), partition=first),
+        handler(Versions("changed", entity), partition=second),
+    ]
+
+
 HANDLER_CASES = {
-    "strict and plain": ([handler(STRICT), handler(PLAIN)], None),
+    "strict and plain": ([handler(STRICT), handler(PLAIN)], NOT_STRICT),
+    "plain and strict": ([handler(PLAIN), handler(STRICT)], "second has strict versions, but first,"),
+    "only the third is plain": ([handler(STRICT), handler(STRICT), handler(PLAIN)], "but third, which shares its"),
+    "strict and plain in the partition's counter": (strict_and_plain("tenant"), NOT_STRICT),
+    "strict and plain with one function": (strict_and_plain(order_of), NOT_STRICT),
+    "strict and plain with one selector": (strict_and_plain(BodyField("order")), NOT_STRICT),
+    "strict and plain with one tuple": (strict_and_plain(("shop", "order")), NOT_STRICT),
+    "a function may give the same partition": (strict_and_plain("order", second=lambda _: "acme"), NOT_STRICT),
+    "so may the strict handler's": (strict_and_plain("order", first=lambda _: "acme"), NOT_STRICT),
     "strict and none": ([handler(STRICT), handler(model=Change)], NOT_VERSIONED),
     "plain and none": ([handler(PLAIN), handler(model=Change)], NOT_VERSIONED),
     "a third handler disagrees too": (
@@ -174,10 +195,37 @@ async def test_the_advised_function_is_accepted_and_keeps_the_stored_counters(fi
     assert list(map(type, outcomes)) == [Processed, Stale]
 
 
-@pytest.mark.parametrize("entity", ["order", order_of])
-async def test_a_strict_version_that_another_handler_has_skipped_is_rejected_and_not_dropped(entity):
+async def deliver(app, store, subject, version):
+    consumer = Runtime(app, {}, Adapters(store=lambda _: store)).consumers["events"].consumer
+    message = delivery({"tenant": "acme", "order": "o1", "version": version}, message_id=f"m{version}")
+    return await consumer.consume(replace(message, subject=subject))
+
+
+async def test_making_the_other_handler_strict_keeps_the_counter_and_skips_no_version():
+    store, before = MemoryStore("/tenant"), declare_handlers([handler(STRICT), handler(PLAIN)])
+    assert "Pass strict=True to second too" in refusal_of(before)
+    await deliver(before, store, "first", 1)
+    await deliver(before, store, "second", 2)
+    after = declare_handlers([handler(STRICT), handler(STRICT)])
+
+    with pytest.raises(TransientFailure, match="Version 3 has not arrived"):
+        await deliver(after, store, "second", 4)
+    assert isinstance(await deliver(after, store, "first", 3), Processed)
+    assert isinstance(await deliver(after, store, "second", 4), Processed)
+
+
+@pytest.mark.parametrize(
+    ("entity", "advice", "function"),
+    [
+        ("order", "replace 'order' in the entity= of second with a function that returns", order_of),
+        (order_of, "replace order_of in the entity= of second with a function that only", partial(order_of)),
+    ],
+)
+async def test_a_strict_version_that_another_handler_has_skipped_is_rejected_and_not_dropped(entity, advice, function):
+    """The advised function is accepted, and keeps the counter, which is why these handlers still share it."""
     strict = handler(Versions("version", entity=entity, strict=True))
-    harness = Harness(declare_handlers([strict, handler(Versions("version", entity=entity))]))
+    assert advice in refusal_of(declare_handlers([strict, handler(Versions("version", entity=entity))]))
+    harness = Harness(declare_handlers([strict, handler(Versions("version", entity=function))]))
     order = {"tenant": "acme", "order": "o1"}
     await harness.send("events", order | {"version": 2}, subject="second")
 

@@ -45,9 +45,7 @@ def check_endings(scenario, applied, set_aside, rejections):
 
         for message in sent:
             reason = set_aside.get(message.name)
-            if reason == "Refused" and _lasting_fault(scenario, message) != "refused":
-                _check_too_old(scenario, message, sent, names, rejections)
-            elif reason:
+            if reason:
                 _check_set_aside(scenario, message, reason, sent, names, set_aside)
             elif message.name not in names:
                 _check_stale(scenario, message, sent, names, rejections)
@@ -90,17 +88,10 @@ def _check_stale(scenario, message, sent, names, rejections):
         raise Violation(f"{message} was neither applied nor set aside.")
 
 
-def _check_too_old(scenario, message, sent, names, rejections):
-    """A strict version is refused if the higher version of a handler without strict versions has skipped it."""
-    is_skipped = message.handler.versions == "strict" and message.name not in names
-    if not (is_skipped and _was_passed(scenario, message, sent, names, rejections)):
-        raise Violation(f"{message} was set aside as Refused without a cause.")
-
-
 def _was_passed(scenario, message, sent, names, rejections):
     """Whether a higher version was applied, and was allowed to pass the message."""
     # A hub runs a rejected event again if its batch is retried.
-    may_be_passed = scenario.trigger == "queue" or message.name in rejections or _is_early(message, sent, names)
+    may_be_passed = scenario.trigger == "queue" or message.name in rejections
     return _is_outdated(message, sent, names) and may_be_passed
 
 

@@ -59,6 +59,12 @@ def draw(choices):
     return _Drawing(choices).scenario()
 
 
+def _equally_strict(handlers):
+    """Give the first kind of versions to all handlers that have any, because the app refuses a mixture."""
+    kind = next((handler.versions for handler in handlers if handler.versions), None)
+    return [replace(handler, versions=handler.versions and kind) for handler in handlers]
+
+
 class _Drawing:
     def __init__(self, choices):
         self._choices = choices
@@ -67,7 +73,7 @@ class _Drawing:
 
     def scenario(self):
         trigger = self._one_of(TRIGGERS)
-        handlers = [self._handler(type) for type in self._one_of(["AB", "ABC"])]
+        handlers = _equally_strict([self._handler(type) for type in self._one_of(["AB", "ABC"])])
         first, chosen = self._first_batch(handlers)
         faults = self._faults(first, chosen)
         later = self._later_batch(handlers, chosen[0], faults)
