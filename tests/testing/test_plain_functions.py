@@ -62,10 +62,23 @@ async def test_a_route_without_a_template_has_its_functions_name():
     assert (await Harness(app).request("POST", "ping")).body == b"pong"
 
 
+async def test_an_empty_str_gives_200_as_under_microsofts_host():
+    app, _ = bank()
+    route(app, lambda req: "", "items")
+
+    assert (await Harness(app).request("POST", "items")).status_code == 200
+
+
 async def test_the_method_and_constraints_choose_the_route():
     app, _ = bank()
     route(app, lambda req: "read", "items/{id:int}", name="read", methods=["GET"])
-    route(app, lambda req: "", "items/{id:int}", name="remove", methods=[func.HttpMethod.DELETE])
+    route(
+        app,
+        lambda req: func.HttpResponse(status_code=204),
+        "items/{id:int}",
+        name="remove",
+        methods=[func.HttpMethod.DELETE],
+    )
     harness = Harness(app)
 
     assert [(await harness.request(method, "items/1")).status_code for method in ("GET", "DELETE")] == [200, 204]

@@ -2,12 +2,13 @@
 
 from datetime import UTC, datetime
 from email.utils import format_datetime
+from urllib.parse import quote
 
 from .. import wire
 from . import protos
 
 # RpcHttpCookie.SameSite numbers that a Set-Cookie header mentions; 0 says nothing.
-_SAME_SITE = {1: "Lax", 2: "Strict", 3: "None"}
+_SAME_SITE = {1: "lax", 2: "strict", 3: "none"}
 
 
 def to_library(value: wire.TypedData) -> protos.TypedData:
@@ -73,20 +74,19 @@ def _response(http: protos.RpcHttp) -> wire.HttpData:
 
 
 def _set_cookie(cookie: protos.RpcHttpCookie) -> str:
-    parts = [f"{cookie.name}={cookie.value}"]
-    if cookie.domain and cookie.domain.value:
-        parts.append(f"Domain={cookie.domain.value}")
-    if cookie.path and cookie.path.value:
-        parts.append(f"Path={cookie.path.value}")
+    """The header as ASP.NET Core writes it. The worker sends an empty domain and path for a cookie that has none."""
+    parts = [f"{cookie.name}={quote(cookie.value, safe='')}"]
     if cookie.expires:
         moment = datetime.fromtimestamp(cookie.expires.value.seconds, UTC)
-        parts.append(f"Expires={format_datetime(moment, usegmt=True)}")
+        parts.append(f"expires={format_datetime(moment, usegmt=True)}")
     if cookie.max_age:
-        parts.append(f"Max-Age={int(cookie.max_age.value)}")
+        parts.append(f"max-age={int(cookie.max_age.value)}")
+    parts.append(f"domain={cookie.domain.value if cookie.domain else ''}")
+    parts.append(f"path={cookie.path.value if cookie.path else ''}")
     if cookie.secure and cookie.secure.value:
-        parts.append("Secure")
-    if cookie.http_only and cookie.http_only.value:
-        parts.append("HttpOnly")
+        parts.append("secure")
     if cookie.same_site in _SAME_SITE:
-        parts.append(f"SameSite={_SAME_SITE[cookie.same_site]}")
+        parts.append(f"samesite={_SAME_SITE[cookie.same_site]}")
+    if cookie.http_only and cookie.http_only.value:
+        parts.append("httponly")
     return "; ".join(parts)

@@ -5,7 +5,6 @@ import inspect
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from contextlib import suppress
 from functools import partial
-from http import HTTPStatus
 from typing import Any
 
 import azure.functions as func
@@ -132,11 +131,11 @@ async def _respond(function: Function, trigger: _Binding, request: func.HttpRequ
     result = await _call(function, trigger, request)
 
     if isinstance(result, str):
-        return func.HttpResponse(result, status_code=HTTPStatus.OK if result else HTTPStatus.NO_CONTENT)
+        return func.HttpResponse(result)
     if not isinstance(result, func.HttpResponse):
         raise TypeError(
             f"{function.get_function_name()} returned a {type(result).__name__}, which the worker cannot send. "
-            "Return a func.HttpResponse or a string."
+            "Return a func.HttpResponse."
         )
     return result
 

@@ -43,7 +43,7 @@ async def test_a_request_reaches_the_function_whole(make_app: Callable[[str], Pa
             content = await answer.json(content_type=None)
             cookie = answer.headers["Set-Cookie"]
         assert (answer.status, answer.headers["X-Kind"]) == (202, "echo")
-        assert cookie == "a=b; Path=/; HttpOnly; SameSite=Lax"
+        assert cookie == "a=b; domain=; path=/; samesite=lax; httponly"
         assert content == {"route": {"name": "ada", "rank": "7"}, "query": {"q": "1"}, "body": [255, 0]}
         async with session.post("/api/echo/ada") as answer:
             assert (await answer.json(content_type=None))["route"] == {"name": "ada"}
