@@ -61,6 +61,8 @@ class HostJson:
     # None means that an invocation may run for any length of time.
     function_timeout: timedelta | None = _DEFAULT_TIMEOUT
     queues: QueuesOptions = field(default_factory=QueuesOptions)
+    # Whether the Cosmos DB trigger parses the strings that look like dates.
+    feed_parses_dates: bool = True
 
     @staticmethod
     def read(app_dir: Path, settings: Mapping[str, str] = MappingProxyType({})) -> "HostJson":
@@ -88,6 +90,7 @@ class HostJson:
             log_level=_log_level(root.section("logging").section("logLevel")),
             function_timeout=_function_timeout(root),
             queues=QueuesOptions.read(extensions.section("queues")),
+            feed_parses_dates=host_json.feed_parses_dates(root.settings),
         )
 
     def for_debugging(self) -> "HostJson":

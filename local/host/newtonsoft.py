@@ -21,7 +21,7 @@ _ISO = re.compile(
 )
 _SHORTEST, _LONGEST = 19, 40
 # The form of Microsoft's older serialisers: milliseconds since 1970, a zone only for show.
-_MICROSOFT = re.compile(r"/Date\((-?\d+)(?P<zone>[+-]\d{2}:?\d{2})?\)/", re.ASCII)
+_MICROSOFT = re.compile(r"/Date\((-?\d{1,19})(?P<zone>[+-]\d{2}:?\d{2})?\)/", re.ASCII)
 _EPOCH = datetime(1970, 1, 1)
 _MIDNIGHT = 24
 # Digits of a .NET fraction of a second.
@@ -84,6 +84,25 @@ def rewritten(value: Any) -> Any:
             return [rewritten(item) for item in value]
         case _:
             return value
+
+
+def has_date_out_of_range(value: Any) -> bool:
+    """Whether Newtonsoft throws for a text in this JSON value, which it takes for a date outside the years 1 to 9999.
+
+    That is not so for a date that only its offset moves out of range.
+    """
+    match value:
+        case str() if value.startswith("9999-12-31T24"):
+            # This is the start of the year 10000, if it is a valid time in another year.
+            return read_date(value.replace("9999", "2000", 1)) is not None
+        case str():
+            return _MICROSOFT.fullmatch(value) is not None and read_date(value) is None
+        case dict():
+            return any(map(has_date_out_of_range, value.values()))
+        case list():
+            return any(map(has_date_out_of_range, value))
+        case _:
+            return False
 
 
 def written(value: Any) -> str:

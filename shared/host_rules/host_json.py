@@ -4,6 +4,7 @@ The host has no API for them. Like its .NET configuration, this module names a s
 as `extensions:servicebus:prefetchcount`.
 """
 
+import json
 import math
 import os
 from collections.abc import Iterator, Mapping
@@ -15,6 +16,8 @@ from .schedules import parse_time_span
 
 NO_TIMEOUT = ("-1", "-1.00:00:00")
 """The values that turn `functionTimeout` off. The host compares the parsed value with minus one day."""
+_DATE_PARSING = ("extensions", "cosmosDB", "serializerSettings", "dateParseHandling")
+"""The path of the setting that decides whether the Cosmos DB trigger parses the strings that look like dates."""
 _DEFAULT_TIMEOUT = 1800.0
 _CLASSIC_CONSUMPTION_TIMEOUT = 300.0
 _MAX_MARGIN = 10.0
@@ -60,6 +63,42 @@ def effective_settings(content: Mapping[str, object], environment: Mapping[str, 
     return settings
 
 
+def feed_parses_dates(settings: Mapping[str, object]) -> bool:
+    """Whether the Cosmos DB trigger rewrites dates in strings, and stops at one that is out of range.
+
+    `settings` is the result of `effective_settings`, in which JSON's null still differs from the text `None`.
+    """
+    value = settings.get(":".join(_DATE_PARSING).lower())
+    return value is None or str(value).strip().lower() not in ("none", "0")  # .NET also accepts an enum's number.
+
+
+def date_parsing_edit(folder: Path) -> str | None:
+    """Describe the edit of host.json that stops the Cosmos DB trigger from parsing dates.
+
+    Return None if the file needs no edit, is missing, or has a `host_json_problem`.
+    """
+    try:
+        settings = effective_settings(read_json_object(_host_json({}, folder)), {})
+    except (UnreadableFile, RecursionError):
+        return None
+    if not feed_parses_dates(settings):
+        return None
+
+    # A second section of the same name would clash with the first, so add only the part of the path that is missing.
+    missing = list(_DATE_PARSING)
+    present: list[str] = []
+    while missing and _has_setting(settings, [*present, missing[0]]):
+        present.append(missing.pop(0))
+    if not missing:
+        return f'In host.json, set {".".join(present)} to "None".'
+
+    value: object = "None"
+    for name in reversed(missing[1:]):
+        value = {name: value}
+    place = f'"{present[-1]}" in host.json' if present else "host.json"
+    return f'Add this line after the opening brace of {place}: "{missing[0]}": {json.dumps(value)},'
+
+
 def invocation_limit(environment: Mapping[str, str]) -> float:
     """Return the seconds after which an invocation's handlers must end, shortly before the host's `functionTimeout`.
 
@@ -82,6 +121,12 @@ def app_folder(environment: Mapping[str, str]) -> Path:
 
 def _host_json(environment: Mapping[str, str], folder: Path | None) -> Path:
     return Path(folder or app_folder(environment), "host.json")
+
+
+def _has_setting(settings: Mapping[str, object], path: list[str]) -> bool:
+    """Whether there is a value at this path, or below it."""
+    prefix = f"{':'.join(path).lower()}:"
+    return any(f"{name}:".startswith(prefix) for name in settings)
 
 
 def _leaves(value: object, *path: str) -> Iterator[tuple[str, object]]:

@@ -1,7 +1,7 @@
 """The settings of the host's Service Bus and Event Hubs extensions under which a guarantee does not hold.
 
 The Cosmos DB extension has none. The relay reads each message from one base64 string, which no serializer setting
-changes, and its trigger declares everything else.
+changes. If the trigger parses dates, one stored string can stop the relay, but the sweep then sends its messages.
 """
 
 from collections.abc import Callable, Iterator, Mapping, Sequence

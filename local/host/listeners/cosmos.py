@@ -25,7 +25,7 @@ from ..change_feed.lease_run import LeaseRun
 from ..change_feed.leases import Lease, LeaseLost, Leases
 from ..change_feed.options import ChangeFeedOptions
 from ..errors import HostError, WorkerLost
-from ..newtonsoft import rewritten, written
+from ..newtonsoft import has_date_out_of_range, rewritten, written
 from ..wire import NO_RETRIES, Result, RetryContext, TypedData
 from .base import Surroundings
 from .retries import with_retries
@@ -34,6 +34,10 @@ from .retries import with_retries
 PAUSE = 1.0
 
 _log = logging.getLogger(__name__)
+
+
+class UnreadablePage(ValueError):
+    """The trigger cannot parse a page, so the function is not called and the checkpoint stays before the page."""
 
 
 class CosmosListener:
@@ -45,6 +49,7 @@ class CosmosListener:
         self._settings = surroundings.settings
         self._invoker = surroundings.invoker
         self._clock = surroundings.clock
+        self._parses_dates = surroundings.host_json.feed_parses_dates
         self._options = ChangeFeedOptions.read(function, surroundings.settings)
         try:
             refuse_what_cannot_work(self._options, self._settings)
@@ -162,6 +167,8 @@ class CosmosListener:
         except WorkerLost as error:
             _log.warning("%s reads range %s again from its checkpoint: %s", self.name, lease.token, error)
             self._again.set()
+        except UnreadablePage as error:
+            _log.error("%s cannot read range %s, and will try again: %s", self.name, lease.token, error)
         except (AzureError, OSError) as error:
             _log.warning("%s could not read range %s, and will try again: %s", self.name, lease.token, error)
         finally:
@@ -170,8 +177,8 @@ class CosmosListener:
                 await leases.release(lease)
 
     async def _handle(self, documents: list[dict[str, Any]]) -> bool:
-        """One page with its retries; a failure at the end of them loses it. Raises WorkerLost."""
-        value = TypedData(string=written(rewritten(documents)))
+        """One page with its retries; a failure at the end of them loses it. Raises WorkerLost, UnreadablePage."""
+        value = self._page(documents)
         policy = self._function.function.retry_policy
         result = await with_retries(lambda retry: self._invoke(value, retry), policy, self._pause)
         if self._closing.is_set():
@@ -180,12 +187,23 @@ class CosmosListener:
             _log.error("%s: a page of %d failed and will not be retried", self.name, len(documents))
         return True
 
+    def _page(self, documents: list[Any]) -> TypedData:
+        """Return the documents as the function gets them. Raises UnreadablePage."""
+        if not self._parses_dates:
+            return TypedData(string=written(documents))
+        if has_date_out_of_range(documents):
+            raise UnreadablePage(
+                "A document has a string that looks like a date outside the years 1 to 9999. As in Azure, the change "
+                'feed stops there. Set extensions.cosmosDB.serializerSettings.dateParseHandling to "None" in host.json.'
+            )
+        return TypedData(string=written(rewritten(documents)))
+
     async def _run_by_hand(self, posted: str | None) -> None:
         try:
             documents = json.loads(posted or "")
             if not isinstance(documents, list):
                 raise ValueError("the input is no JSON array")
-            await self._invoke(TypedData(string=written(rewritten(documents))), NO_RETRIES)
+            await self._invoke(self._page(documents), NO_RETRIES)
         except (ValueError, WorkerLost) as error:
             _log.error("%s: a run by hand failed: %s", self.name, error)
 

@@ -100,7 +100,9 @@ async def watching(client: CosmosClient, connection: str) -> AsyncIterator[Watch
 
 
 @asynccontextmanager
-async def staged_feed(watched: Watched, folder: Path, *, ahead: timedelta = timedelta()) -> AsyncIterator[CosmosStage]:
+async def staged_feed(
+    watched: Watched, folder: Path, *, ahead: timedelta = timedelta(), app: Path = COSMOS_APP
+) -> AsyncIterator[CosmosStage]:
     """A host whose clock is so far ahead."""
     seen = folder / "seen.jsonl"
     settings = {
@@ -109,7 +111,7 @@ async def staged_feed(watched: Watched, folder: Path, *, ahead: timedelta = time
         "LEASES": f"{watched.name}-leases",
         **recording_settings(seen),
     }
-    host = FunctionsHost(COSMOS_APP, settings)
+    host = FunctionsHost(app, settings)
     host.advance_clock(ahead)
     try:
         await host.start()

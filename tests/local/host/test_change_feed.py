@@ -1,17 +1,20 @@
 """Cosmos DB triggers on the real worker: pages, checkpoints, failures, leases that move."""
 
 import asyncio
+import shutil
 from collections.abc import AsyncIterator
 from datetime import timedelta
 from pathlib import Path
 
+import pytest
 import pytest_asyncio
 from azure.cosmos.aio import CosmosClient
 
 from local.cosmos import Cosmos
+from tests.support.dev import ROOT
 from tests.support.waiting import eventually
 
-from .cosmos_stage import Watched, staged_feed, watching
+from .cosmos_stage import COSMOS_APP, Watched, staged_feed, watching
 
 # More than leaseExpirationInterval.
 EXPIRED = timedelta(minutes=2)
@@ -62,6 +65,35 @@ async def test_values_change_on_the_way(watched: Watched, tmp_path: Path) -> Non
         assert document["at"] == "2023-01-01T10:00:00+00:00"
         assert document["deep"] == [{"at": "2023-01-01T12:00:00.5Z"}]
         assert document["text"] == text
+
+
+async def test_a_date_out_of_range_stops_the_feed_until_its_document_is_replaced(
+    watched: Watched, tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    await watched.put("contract", validTo="/Date(253402300800000)/")
+    await watched.put("behind")
+    async with staged_feed(watched, tmp_path) as stage:
+        await eventually(lambda: "plain cannot read range" in caplog.text)
+        assert stage.pages("plain") == []
+        assert await watched.checkpoint("plain") is None
+
+        await watched.put("contract", validTo="never")
+        await stage.retried("plain", 1)
+        assert stage.pages("plain")[0] == ["behind", "contract"]
+
+
+async def test_with_the_projects_host_json_every_string_arrives_unchanged(watched: Watched, tmp_path: Path) -> None:
+    app = tmp_path / "app"
+    app.mkdir()
+    shutil.copy(COSMOS_APP / "function_app.py", app)
+    shutil.copy(ROOT / "host.json", app)
+    texts = ["/Date(253402300800000)/", "/Date(-62135769600000)/", "9999-12-31T24:00:00Z", "2023-01-01T12:00:00.0+02"]
+
+    await watched.put("contract", texts=texts)
+    async with staged_feed(watched, tmp_path, app=app) as stage:
+        await stage.sees("plain", 1)
+        [document] = stage.seen("plain")[0]["documents"]
+        assert document["texts"] == texts
 
 
 async def test_without_a_policy_a_failed_page_is_lost(watched: Watched, tmp_path: Path) -> None:

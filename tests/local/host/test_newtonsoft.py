@@ -3,7 +3,7 @@
 import pytest
 
 from local.host.body_members import with_body_members
-from local.host.newtonsoft import as_text, read_date, rewritten
+from local.host.newtonsoft import as_text, has_date_out_of_range, read_date, rewritten
 from local.host.wire import TypedData
 
 from .conftest import Stage
@@ -53,6 +53,25 @@ def test_other_texts_stay_as_they_are(text: str) -> None:
     """Byte for byte."""
     assert read_date(text) is None
     assert rewritten(text) == text
+
+
+@pytest.mark.parametrize(
+    ("text", "throws"),
+    [
+        ("/Date(253402300800000)/", True),
+        ("/Date(-62135769600000)/", True),
+        ("9999-12-31T24:00:00Z", True),
+        ("/Date(253402300799999)/", False),
+        ("/Date(-62135596800000)/", False),
+        ("9999-12-31T23:59:59Z", False),
+        ("9999-12-31T24:00:01Z", False),
+        ("0001-01-01T00:00:00+01:00", False),
+        ("until /Date(253402300800000)/", False),
+        pytest.param(f"/Date({'9' * 5000})/", False, id="too long for a number"),
+    ],
+)
+def test_a_date_outside_the_years_1_to_9999_is_found_anywhere_in_a_document(text: str, throws: bool) -> None:
+    assert has_date_out_of_range({"count": 1, "terms": [None, {"validTo": text}]}) is throws
 
 
 @pytest.mark.parametrize(
