@@ -1,4 +1,4 @@
-"""Finds a time zone that the plan ignores, so that the host would fire the app's timers at other times."""
+"""Finds a time zone that the plan does not support, so that the host may fire the app's timers at other times."""
 
 from collections.abc import Iterator, Mapping
 
@@ -26,7 +26,7 @@ def ignored_time_zones(declarations: Declarations, settings: Mapping[str, str]) 
         if is_ignored:
             places = "the app settings" if entry is None else "the app settings and from appSettings in topology.json"
             yield (
-                f"Flex Consumption ignores the time zone in {name}, and fires timers in UTC. "
+                f"Flex Consumption does not support the time zone in {name}, and may fire timers in UTC. "
                 f"Remove {name} from {places}, and write the schedules in UTC."
             )
 
