@@ -2,12 +2,14 @@
 
 import json
 import re
+import runpy
 from pathlib import Path
 
 import pytest
 
 from local.host.host_json import HostJson
 from shared.host_rules.host_json import read_host_settings
+from shared.testing import Harness
 
 APP = """
 from shared.app import IdempotentApp
@@ -16,7 +18,8 @@ app = IdempotentApp(database="shop")
 contracts, signed = app.container("contracts", partition_key="/customer"), app.queue("signed")
 
 @app.on_queue("contracts", container=contracts, partition="customer", publishes=[signed])
-async def save(message: dict, work): ...
+async def save(message: dict, work):
+    work.upsert({"id": "contract"})
 """
 SETTING = "extensions:cosmosdb:serializersettings:dateparsehandling"
 
@@ -114,6 +117,16 @@ def test_a_command_that_writes_topology_json_only_warns_and_leaves_host_json_alo
 
     add_the_printed_line(warning)
     assert cli("topology", "--check")[0] == 0
+
+
+async def test_the_app_starts_and_handles_messages_without_the_setting(existing, caplog):
+    module = runpy.run_path("function_app.py")
+    harness = Harness(module["app"])
+    await harness.send("contracts", {"customer": "c1"})
+
+    assert "relay_contracts_outbox" in [each.get_function_name() for each in module["app"].get_functions()]
+    assert [document["id"] for document in await harness.documents(module["contracts"])] == ["contract"]
+    assert "dateParseHandling" not in caplog.text
 
 
 def test_a_new_project_has_the_setting(cli):
