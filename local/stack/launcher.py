@@ -47,7 +47,7 @@ class Launcher:
         `environment` is added to this process's own.
         """
         for port in filter(None, ports):
-            _require_free(port, name)
+            require_free(port, name)
         part = await Part.start(Command(name, arguments, announcement, ROOT, environment or {}), self.logs)
         self.exits.push_async_callback(part.stop)
         try:
@@ -86,7 +86,8 @@ async def restart_on_port[T](start: Callable[[int], Awaitable[T]], earlier: int 
     return await start(configured)
 
 
-def _require_free(port: int, part: str) -> None:
+def require_free(port: int, part: str) -> None:
+    """Raises PortTaken if another program has the port."""
     try:
         socket.create_server(("127.0.0.1", port)).close()  # a port that only lingers from a past run is free
     except OSError as error:

@@ -13,8 +13,8 @@ from .deliveries import Commit, GrowingFile, Published, Record, Result, Written
 from .recorder import FOLDER
 
 _NOT_RECORDED = (
-    "What the commit wrote and published is not shown, because `dev` did not record it. That happens with --no-host, "
-    "and if the database's response to the commit was lost. `documents list` shows the current documents."
+    "What the commit wrote and published is not shown, because `dev` did not record it. That happens under Core "
+    "Tools, and if the database's response to the commit was lost. `documents list` shows the current documents."
 )
 
 

@@ -143,7 +143,7 @@ class DevDeliveries:
     def __init__(self, settings_file: Path) -> None:
         content: Mapping[str, Any] = read_object(settings_file)
         self._controls = content["controls"]
-        self._host = "dev" if content.get("appurl") else "func start"
+        self._host = "dev" if content.get("appurl") or content.get("funcurl") else "func start"
         self._log = GrowingFile(Path(content["deliverylog"]))
 
     async def counters(self, destination: Destination) -> Mapping[str, Any]:

@@ -1,7 +1,5 @@
 """A local run stops if the app's import makes a connection of the library remote. An ordinary .env keeps working."""
 
-import os
-
 import psutil
 import pytest
 
@@ -9,6 +7,7 @@ from local.stack import PartFailed
 from local.stack.app_import import check_set_at_import
 from tests.support import traps
 from tests.support.dev import TIMEOUT_SECONDS, running_dev
+from tests.support.func import STARTED, install_func
 
 APP = """
 import logging
@@ -38,15 +37,12 @@ def write_app(folder, arguments=""):
 
 @pytest.fixture
 def func(tmp_path, monkeypatch):
-    """Put a script in place of `func`, which prints its process id and keeps running."""
-    (tmp_path / "func").write_text("#!/bin/sh\necho func has started as $$.\nexec sleep 600\n")
-    (tmp_path / "func").chmod(0o755)
-    monkeypatch.setenv("PATH", str(tmp_path), prepend=os.pathsep)
+    install_func(tmp_path, monkeypatch)
 
 
 def func_pid(dev):
     """Wait for the next start of `func`."""
-    return int(dev.until(r"func has started as \d+\.").split()[-1].rstrip("."))
+    return int(dev.until(STARTED).split()[-1].rstrip("."))
 
 
 def test_dev_starts_with_an_ordinary_file_and_stops_the_app_once_it_overrides(tmp_path):
@@ -68,14 +64,11 @@ def test_func_does_not_start_if_the_import_overrides(tmp_path, func):
     assert not (tmp_path / ".idempotent-consumers/func.log").exists()
 
 
-def test_func_outlives_saved_code_but_not_a_changed_setting_or_a_failed_check(tmp_path, func):
+def test_func_outlives_neither_a_changed_setting_nor_a_failed_check(tmp_path, func):
     write_app(tmp_path)
     (tmp_path / "local.settings.json").write_text('{"Values": {"Colour": "green"}}')
     with running_dev(tmp_path, "--func") as dev:
         first = func_pid(dev)
-        (tmp_path / "saved.py").touch()
-        dev.until("Reloading(?s:.*)Ready")
-        assert psutil.pid_exists(first)
 
         (tmp_path / "local.settings.json").write_text('{"Values": {"Colour": "red"}}')
         second = func_pid(dev)

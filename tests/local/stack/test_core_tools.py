@@ -209,7 +209,7 @@ def dev_func(app):
 def test_dev_runs_func_locally_and_shows_its_output(app, record):
     output = dev_func(app)
     assert "func start" in output.splitlines()
-    assert "func ended by itself" in output
+    assert "func ended with exit code 0" in output
     assert_ran_locally(record, "devstoreaccount1")
 
 
