@@ -61,3 +61,13 @@ def test_debug_needs_the_host(cli):
 def test_func_goes_with_neither_debug_nor_no_host(cli):
     assert "--func starts none" in cli("dev", "--func", "--debug")[1]["error"]
     assert "--no-host leaves that to you" in cli("dev", "--func", "--no-host")[1]["error"]
+
+
+@pytest.mark.parametrize("option", ["--func", "--no-host"])
+def test_a_log_level_that_core_tools_would_ignore_is_refused(cli, option):
+    assert f"{option} uses Core Tools" in cli("dev", option, "--log-level", "debug")[1]["error"]
+
+
+@pytest.mark.parametrize("options", [["--log-level", "debug"], ["--func", "--log-level", "INFO"]], ids=str)
+def test_a_log_level_that_takes_effect_is_not_refused(cli, options):
+    assert "nor --json" in cli("dev", *options)[1]["error"], "the fixture's --json is checked after the level"
