@@ -13,6 +13,8 @@ from importlib.util import find_spec
 from pathlib import Path
 from py_compile import PycInvalidationMode
 
+import python_version
+
 _TARGET = Path(".python_packages/lib/site-packages")
 _NOT_DEPLOYED = ("local", "docs", "infra")
 """The installed library's local services, manual and templates. Only its command line uses them."""
@@ -63,6 +65,8 @@ def compile_app() -> bool:
 
 
 def main() -> None:
+    python_version.check()
+
     if Path(_TARGET.parts[0]).exists():
         shutil.rmtree(_TARGET.parts[0])
     if find_spec("pip"):

@@ -7,9 +7,11 @@ import shutil
 import subprocess
 import sys
 import zipfile
+from contextlib import nullcontext
 from datetime import date
 from importlib import import_module
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 import yaml
@@ -69,6 +71,52 @@ def test_hook_finds_the_required_python_when_python3_is_too_old(project, written
     Path(f"bin/python{VERSION}").symlink_to(sys.executable)
     assert "Nothing is provisioned" in run_hook("postprovision", PYTHON="").stdout
     assert not Path(".azure").exists()
+
+
+@pytest.fixture
+def python_3_15(project):
+    """Make the project ask for Python 3.15, and return a Python that claims that version when `run.sh` asks."""
+    Path(".python-version").write_text("\ufeff3.15.1\r\n")
+    python = project / "bin/python3.15"
+    python.write_text(f'#!/bin/sh\nif [ "$1" = -c ]; then echo 3.15; else exec "{sys.executable}" "$@"; fi\n')
+    python.chmod(0o755)
+    return str(python)
+
+
+@pytest.mark.parametrize("event", ["preprovision", "prepackage", "predeploy"])
+def test_a_python_that_azures_worker_cannot_run_is_not_deployed(python_3_15, event):
+    result = run_hook(event, PYTHON=python_3_15, PIP_NO_INDEX="1")
+    assert result.returncode == 1
+    assert "cannot run this library on Python 3.15" in result.stderr
+
+
+def test_an_environment_with_such_a_python_can_still_be_operated(python_3_15):
+    assert run_hook("postprovision", PYTHON=python_3_15).returncode == 0
+
+
+@pytest.mark.parametrize(
+    ("written", "running", "refused"),
+    [
+        ("3.14.9", (3, 14, 9), None),
+        ("3.9", (3, 12, 0), None),
+        (None, (3, 14, 0), None),
+        ("3.15", (3, 14, 0), "3.15"),
+        ("3.14", (3, 15, 0), "3.15"),
+        ("4.0", (3, 13, 0), "4.0"),
+    ],
+)
+def test_both_the_provisioned_and_the_packaged_python_must_be_supported(
+    project, monkeypatch, written, running, refused
+):
+    """They can differ, because `python infra/hooks/package.py` runs with any Python."""
+    Path(".python-version").unlink()
+    if written:
+        Path(".python-version").write_text(written)
+    python_version = import_module("python_version")
+    monkeypatch.setattr(python_version, "sys", SimpleNamespace(version_info=running, exit=sys.exit))
+
+    with pytest.raises(SystemExit, match=f"on Python {refused}") if refused else nullcontext():
+        python_version.check()
 
 
 def test_a_hook_stays_in_its_project_if_cdpath_leads_to_another(project, tmp_path):
