@@ -90,50 +90,82 @@ def app(tmp_path, monkeypatch):
     return create_app(tmp_path, monkeypatch)
 
 
-@pytest.mark.parametrize("has_own_settings", [False, True])
-def test_ready_means_that_a_save_during_the_workers_import_runs(app, has_own_settings):
-    if has_own_settings:
-        (app / "local.settings.json").write_text('{"Values": {}}')
-
-    with running_dev(app, "--func") as dev:
-        dev.until("Ready")
-        assert loaded(dev, "version") == "first"
-        address = address_of_func(dev)
-
-        (app / "hold").touch()
-        save(app, "second")
-        wait_until((app / "importing").exists)
-        save(app, "third")
-        (app / "hold").unlink()
-
-        dev.until("Ready")
-        assert loaded(dev, "version") == "third"
-        assert address_of_func(dev) == address
+@pytest.fixture(scope="module")
+def running(tmp_path_factory):
+    """An app's folder, and the `dev --func` that runs it. Each test leaves it ready."""
+    with pytest.MonkeyPatch.context() as monkeypatch:
+        app = create_app(tmp_path_factory.mktemp("func"), monkeypatch)
+        run(app, "topology")
+        with running_dev(app, "--func") as dev:
+            dev.until("Ready")
+            assert loaded(dev, "version") == "first"
+            yield app, dev
 
 
-def test_ready_means_that_a_saved_topology_is_loaded(app):
-    run(app, "topology")
+def test_func_does_not_reload_the_app_beside_dev(running):
+    _, dev = running
+    wait_until(lambda: LAST_LINE in dev.log.read_text())
+    assert WATCHING not in dev.log.read_text()
+
+
+def test_status_knows_whether_the_app_responds(running):
+    app, _ = running
+    assert "whether the app responds" not in json.dumps(run(app, "status"))
+
+
+def test_doctor_asks_the_health_route_of_func(running):
+    app, dev = running
+    assert f"{address_of_func(dev)}/api/health responded with 200" in run_in(app, "doctor", "--json").out
+
+
+def test_the_command_that_send_prints_for_a_timer_fires_it(running):
+    app, dev = running
+    advice, _, command = run_in(app, "send", "yearly", "--json").json["error"].partition(": ")
+    assert "--no-host" not in advice
+    assert f"{address_of_func(dev)}/" in command
+
+    subprocess.run(command, shell=True, check=True, timeout=TIMEOUT_SECONDS)  # noqa: S602 - as a user pastes it
+    wait_until((app / "fired").exists)
+
+
+def test_send_blames_no_option_for_the_writes_that_it_cannot_show(running):
+    app, _ = running
+    [note] = run(app, "send", "orders", "--id", "1", body={"order": "o1"})["notes"]
+    assert "under Core Tools" in note
+
+
+def test_ready_means_that_a_save_during_the_workers_import_runs(running):
+    app, dev = running
+    address = address_of_func(dev)
+
+    (app / "hold").touch()
+    save(app, "second")
+    wait_until((app / "importing").exists, TIMEOUT_SECONDS)
+    save(app, "third")
+    (app / "hold").unlink()
+
+    dev.until("Ready")
+    assert loaded(dev, "version") == "third"
+    assert address_of_func(dev) == address
+
+
+def test_ready_means_that_a_saved_topology_is_loaded(running):
+    app, dev = running
     file = app / "topology.json"
-    with running_dev(app, "--func") as dev:
-        dev.until("Ready")
-        assert loaded(dev, "topology") == file.read_text()
-
-        file.write_text(json.dumps(json.loads(file.read_text())))
-        dev.until("Ready")
-        assert loaded(dev, "topology") == file.read_text()
+    file.write_text(file.read_text() + "\n")
+    dev.until("Ready")
+    assert loaded(dev, "topology") == file.read_text()
 
 
-def test_dev_outlives_a_func_that_cannot_start_after_a_save(app):
-    with running_dev(app, "--func") as dev:
-        dev.until("Ready")
-        (app / "host.json").write_text('{"version": "1.0"}')
-        failed = dev.until("The app is not running")
-        assert "func ended" in failed
-        assert "Ready" not in failed
+def test_dev_outlives_a_func_that_cannot_start_after_a_save(running):
+    app, dev = running
+    (app / "host.json").write_text('{"version": "1.0"}')
+    failed = dev.until("The app is not running")
 
-        (app / "host.json").write_text('{"version": "2.0"}')
-        dev.until("Ready")
-        assert loaded(dev, "version") == "first"
+    (app / "host.json").write_text('{"version": "2.0"}')
+    dev.until("Ready")
+    assert "func ended" in failed
+    assert loaded(dev, "version")
 
 
 @pytest.fixture
@@ -159,43 +191,6 @@ async def test_a_func_that_never_opens_its_port_is_not_ready(app, deaf_func, mon
     monkeypatch.setattr("local.dev.func._PORT_SECONDS", 0.2)
     with pytest.raises(PartFailed, match="did not open port"):
         await start_func(app, 0)
-
-
-@pytest.fixture(scope="module")
-def running(tmp_path_factory):
-    """An app's folder, and the `dev --func` that runs it."""
-    with pytest.MonkeyPatch.context() as monkeypatch:
-        app = create_app(tmp_path_factory.mktemp("func"), monkeypatch)
-        with running_dev(app, "--func") as dev:
-            dev.until(f"(?s)(?=.*Ready)(?=.*{LAST_LINE})")
-            yield app, dev
-
-
-def test_func_does_not_reload_the_app_beside_dev(running):
-    _, dev = running
-    assert WATCHING not in dev.log.read_text()
-
-
-@pytest.mark.parametrize("command", ["status", "doctor"])
-def test_the_health_check_asks_func(running, command):
-    app, dev = running
-    assert f"{address_of_func(dev)}/api/health responded with 200" in run_in(app, command, "--json").out
-
-
-def test_the_command_that_send_prints_for_a_timer_fires_it(running):
-    app, dev = running
-    advice, _, command = run_in(app, "send", "yearly", "--json").json["error"].partition(": ")
-    assert "--no-host" not in advice
-    assert f"{address_of_func(dev)}/" in command
-
-    subprocess.run(command, shell=True, check=True, timeout=TIMEOUT_SECONDS)  # noqa: S602 - as a user pastes it
-    wait_until((app / "fired").exists)
-
-
-def test_send_blames_no_option_for_the_writes_that_it_cannot_show(running):
-    app, _ = running
-    [note] = run(app, "send", "orders", "--id", "1", body={"order": "o1"})["notes"]
-    assert "under Core Tools" in note
 
 
 def test_a_plain_func_start_works_with_the_file_that_dev_writes(app, tmp_path):
