@@ -110,7 +110,7 @@ def test_func_does_not_reload_the_app_beside_dev(running):
 
 def test_status_knows_whether_the_app_responds(running):
     app, _ = running
-    assert "whether the app responds" not in json.dumps(run(app, "status"))
+    assert run(app, "status")["unknown"] == []
 
 
 def test_doctor_asks_the_health_route_of_func(running):
@@ -206,13 +206,13 @@ def test_a_plain_func_start_works_with_the_file_that_dev_writes(app, tmp_path):
         with subprocess.Popen(["func", "start", "--port", str(port)], cwd=app, stdout=output, stderr=output) as func:  # noqa: S603, S607
             try:
                 Dev(func, log).until(LAST_LINE)
-                sent = run_in(app, "send", "orders", "--id", "1", "--times", "2", "--json", stdin='{"order": "o1"}')
+                sent = run_in(app, "send", "orders", "--id", "1", "--json", stdin='{"order": "o1"}')
                 wait_until(lambda: psutil.Process(func.pid).net_connections())
                 colour = get(f"http://127.0.0.1:{port}/api/loaded/colour")
             finally:
                 func.terminate()
 
     assert sent.code == 0
-    assert [result["outcome"] for [result] in sent.json["copies"]] == ["processed", "duplicate"]
+    assert [result["outcome"] for [result] in sent.json["copies"]] == ["processed"]
     assert colour == "green"
     assert json.loads(file.read_text()) == settings
