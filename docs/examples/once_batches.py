@@ -11,6 +11,9 @@ Each loop treats two kinds of exception differently:
 * Any other exception ends the loop, so that no later item overtakes the failed one. The trigger then retries the
   whole function, and `once` skips the items that are finished.
 
+A helper with another `in_doubt=`, such as a payment, raises `Rejection` for a parked item. Its loop must also catch
+that, and continue with the next item.
+
 docs/once-triggers.md#batches has the limits of helpers and of each trigger.
 """
 

@@ -143,6 +143,8 @@ async def test_no_work_is_lost_that_the_plain_function_would_have_done(host, in_
     expected = FATES[fault][["keeps", "reports", "drops"].index(on_failure)]
     if fault == "missing import in identity" and host in PARKS_FAULTS:
         expected = PARKED
+    if fault == "outage in identity" and host == "SQL" and in_doubt != "repeat":
+        expected = DONE  # The parked helper raises, so the trigger delivers the change again.
     if fault in STOPS_AFTER[in_doubt]:
         expected = KEPT if on_failure == "reports" else PARKED
 
