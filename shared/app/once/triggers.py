@@ -14,6 +14,8 @@ DROPPING = (*STREAMS, "timerTrigger")
 """The triggers that have no dead-letter queue, so that a message is lost when its retries end."""
 ACKNOWLEDGING = (*DROPPING, "queueTrigger", "serviceBusTrigger", "eventGridTrigger", "blobTrigger")
 """The triggers that take a normal return to mean that the message has been processed."""
+BROKERS = ("queueTrigger", "serviceBusTrigger", "eventHubTrigger")
+"""The triggers whose messages have a body and a broker's metadata."""
 
 type Triggers = Mapping[Function, Mapping[str, Any]]
 
@@ -30,6 +32,16 @@ def is_binary(trigger: Mapping[str, Any]) -> bool:
 
 def has_cardinality_many(trigger: Mapping[str, Any]) -> bool:
     return str(trigger.get("cardinality")).upper() == "MANY"
+
+
+def has_other_items(trigger: Mapping[str, Any]) -> bool:
+    """Whether a failed invocation would harm other items of a batch or stream."""
+    return trigger["type"] in STREAMS or has_cardinality_many(trigger)
+
+
+def replaces_metadata(trigger: Mapping[str, Any]) -> bool:
+    """Whether the host lets the fields of a JSON body replace the message's metadata. It never does in a batch."""
+    return trigger["type"] in BROKERS and not is_binary(trigger) and not has_cardinality_many(trigger)
 
 
 def is_single_queue(trigger: Mapping[str, Any]) -> bool:
