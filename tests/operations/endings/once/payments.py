@@ -2,10 +2,12 @@
 
 import json
 from collections import Counter
+from contextlib import nullcontext, suppress
 from dataclasses import dataclass
 from itertools import product
 
 from shared.app import IdempotentApp, Topology
+from shared.idempotency import Rejection
 
 IN_DOUBT = ("repeat", "stop", "stop_on_error")
 FAULTS = ("crash-before", "crash-after", "error-before", "error-after", "mismatch")
@@ -118,7 +120,8 @@ def _function(app, source, shape, provider, *, name, in_doubt):
         provider.pay(item["payee"])
 
     async def call_helper(argument):
-        await helper(content_of(argument))
+        with suppress(Rejection) if source.is_stream else nullcontext():
+            await helper(content_of(argument))
         return source.result()
 
     if shape == FUNCTION:

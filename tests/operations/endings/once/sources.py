@@ -40,6 +40,8 @@ class Source:
     topology = MappingProxyType({})
     options = MappingProxyType({})
     """What `once` requires with this trigger."""
+    is_stream = False
+    """Whether a function must catch the rejection of its helper, which would block the later messages."""
 
     def __init__(self):
         self.stage = None
@@ -79,6 +81,8 @@ class Source:
 
 
 class Hub(Source):
+    is_stream = True
+
     def trigger(self, app, function):
         retry = app.retry(strategy="fixed_delay", max_retry_count="-1", delay_interval="00:00:10")
         hub = app.event_hub_message_trigger("argument", entity_of(function), "EventHubConnection")
