@@ -10,12 +10,13 @@ from ...idempotency import DeduplicationKey
 from ...idempotency.diagnostics.awaited_reads import AccessCheck
 from ...idempotency.identity.origin import Origin
 from ...transports.http_answers import Problem, ProblemError
+from ...transports.http_requests import body_of
 from ...transports.signed_in import names_unproven_user
 from ..errors import DeclarationError
 from ..wiring.callbacks import ask
 from . import origins, request_bodies
 from .declaration import CALLER_NOT_STATED, NO_CALLER, OnceDeclaration
-from .frameworks import is_request, is_routed_to
+from .frameworks import is_from_asgi_middleware, is_request, is_routed_to
 from .messages import Content
 
 _NO_REQUEST = "caller= gets the HTTP request, but no argument is one. Add a parameter such as `request: Request`."
@@ -51,15 +52,29 @@ class HttpSide:
         return self._compares_all and not isinstance(self.request, func.HttpRequest)
 
     async def admit(self, environment: Mapping[str, str]) -> None:
-        """Find out who calls. Raises `ProblemError` (401) for an unproven user, or if `caller=` names nobody."""
+        """Find out who calls, and whether the body has arrived.
+
+        Raises `ProblemError`: 401 for an unproven user or if `caller=` names nobody, and 411 for a dropped body.
+        """
         if callback := self._callback(environment):
             self._note_caller(await ask(callback, self.request))
+        self._require_body()
 
     def admit_blocking(self, environment: Mapping[str, str]) -> None:
         """Like `admit`, but for a `def` function, which already has a thread."""
         if callback := self._callback(environment):
             with AccessCheck():
                 self._note_caller(callback(self.request))
+        self._require_body()
+
+    def _require_body(self) -> None:
+        """A call without its body would use up the key, and the client's mended retry would be refused or skipped."""
+        request = self.request
+        if isinstance(request, func.HttpRequest):
+            body_of(request)
+        elif is_from_asgi_middleware(request) and request.headers.get("content-length", "0") == "0":
+            # The host forwards a body only if it has a length, so there is no need to read this one.
+            body_of(func.HttpRequest(request.method, "", headers=request.headers, body=b""))
 
     def _callback(self, environment: Mapping[str, str]) -> Callable[[Any], Any] | None:
         """Make the checks that come before `caller=`, and return its function."""
