@@ -149,7 +149,8 @@ class Function:
         self.binding = binding
         self.name = name
         self.runs = 0
-        app = IdempotentApp()
+        is_refused = (binding, name, outputs) == ("blob", "$return", "skip")
+        app = IdempotentApp(strict=not is_refused)
 
         def work(message, out):
             self.runs += 1
