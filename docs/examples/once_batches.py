@@ -130,6 +130,10 @@ def save_product(document: func.Document) -> None:
     lease_container_prefix="read-products",  # Each function on this container needs its own.
 )
 def read_products(documents: func.DocumentList) -> None:
+    """In host.json, set `extensions.cosmosDB.serializerSettings.dateParseHandling` to "None".
+
+    Otherwise one stored string that looks like an impossible time stops the feed.
+    """
     for document in documents:
         try:
             save_product(document)
