@@ -11,6 +11,7 @@ from collections.abc import Callable, Generator, Iterable, Sequence
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from enum import StrEnum
+from itertools import product
 from typing import Any
 
 import azure.functions as func
@@ -124,9 +125,12 @@ VALUES = {
     "map of MySQL rows": Value(lambda: map(func.MySqlRow, [ROW, ROW]), "mysql", False),
 }
 CASES = [
-    pytest.param(binding, value, id=f"{binding}-{name}")
-    for name, value in VALUES.items()
+    pytest.param(binding, value, name, outputs, id=f"{binding}-{kind}-{name}-{outputs}")
+    for kind, value in VALUES.items()
     for binding in value.bindings.split()
+    for name in ("$return", "out")
+    for outputs in ("repeat", "skip")
+    if (binding, name, outputs) != ("blob", "$return", "skip")  # Such an app does not start.
     if binding != "mysql" or hasattr(func, "MySqlRow")  # The oldest supported SDK has no MySQL binding.
 ]
 
@@ -149,8 +153,7 @@ class Function:
         self.binding = binding
         self.name = name
         self.runs = 0
-        is_refused = (binding, name, outputs) == ("blob", "$return", "skip")
-        app = IdempotentApp(strict=not is_refused)
+        app = IdempotentApp()
 
         def work(message, out):
             self.runs += 1
@@ -191,9 +194,7 @@ class Function:
         return [message.reason for message in self.harness.rejected()]
 
 
-@pytest.mark.parametrize("outputs", ["repeat", "skip"])
-@pytest.mark.parametrize("name", ["$return", "out"])
-@pytest.mark.parametrize(("binding", "value"), CASES)
+@pytest.mark.parametrize(("binding", "value", "name", "outputs"), CASES)
 async def test_the_host_gets_the_same_as_without_once_or_nothing(binding, value, name, outputs):
     plain = await Function(binding, name, value).deliver()
     assert plain not in (REFUSED, NOTHING)
@@ -216,8 +217,10 @@ async def test_the_host_gets_the_same_as_without_once_or_nothing(binding, value,
     assert function.runs == 1
 
 
-@pytest.mark.parametrize("name", ["$return", "out"])
-@pytest.mark.parametrize("binding", ["queue", "serviceBus", "eventHub", "cosmosDB", "blob"])
+@pytest.mark.parametrize(
+    ("binding", "name"),
+    [*product(["queue", "serviceBus", "eventHub", "cosmosDB"], ["$return", "out"]), ("blob", "out")],
+)
 async def test_a_copy_writes_nothing_after_a_change_to_skip(binding, name):
     value = next(value for value in VALUES.values() if binding in value.bindings.split())
     before = Function(binding, name, value, "repeat")
