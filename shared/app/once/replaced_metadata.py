@@ -141,5 +141,5 @@ def _other(value: object) -> object:
 class _OtherProperties(dict[str, object]):
     """Has every property, because the broker's properties may have had one that the body's field lacks."""
 
-    def get(self, name: str, default: object = None) -> object:  # type: ignore[override]
+    def get(self, name: str, default: object = None) -> object:
         return super().get(name, _other(default))
