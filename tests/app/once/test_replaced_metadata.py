@@ -175,13 +175,16 @@ def declared(broker, shape, identity, **options):
     return Harness(app), deliver, runs
 
 
+@pytest.mark.parametrize("is_binary", [False, True], ids=["text", "binary"])
+@pytest.mark.parametrize("shape", SHAPES)
+@pytest.mark.parametrize("kind", IDENTITIES)
 @seed(1)
-@settings(max_examples=80)
-@given(st.data(), st.sampled_from([QUEUE, BUS, HUB]), st.sampled_from(list(IDENTITIES)), st.booleans())
-def test_two_separate_messages_both_run_or_fail_with_the_remedy(data, broker, kind, is_binary):
+@settings(max_examples=6)
+@given(data=st.data())
+def test_two_separate_messages_both_run_or_fail_with_the_remedy(data, kind, shape, is_binary):
+    broker = data.draw(st.sampled_from([BUS, HUB] if shape == "helper of a batch" else [QUEUE, BUS, HUB]))
     attribute, name = data.draw(st.sampled_from(list(broker.ids.items())))
     field = data.draw(st.sampled_from([name, name.lower(), name.upper(), name[0].lower() + name[1:]]))
-    shape = data.draw(st.sampled_from(SHAPES[:-1] if broker is QUEUE else SHAPES))
     identity = IDENTITIES[kind](lambda message: getattr(message, attribute))
     harness, deliver, runs = declared(broker, shape, identity, **{"data_type": "binary"} if is_binary else {})
 
