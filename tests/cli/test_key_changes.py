@@ -11,6 +11,7 @@ import pytest
 from shared.app.keys.changes import KeyChange, KeyComparison
 from shared.cli.main import main
 from tests.docs.pages import ROOT
+from tests.support.terminal import run_in
 
 FILE = Path("topology.json")
 APP = """
@@ -119,7 +120,6 @@ CHANGES = [
     (("account: str", "account: UUID"), ["pay: partition"]),
     (("account: str", "account: str\n    model_config = ConfigDict(str_to_lower=True)"), ["pay: partition"]),
     ((', identity="ref"', ""), ["pay: identity"]),
-    (('Ignore("at")', 'Ignore("time")'), ["pay: fingerprint"]),
     (('entity="place"', 'entity="ref"'), ["book: versions entity"]),
     (("[:2]", "[:3]"), ["book: partition"]),
     (("order: str", "order: Annotated[str, AfterValidator(lambda v: v[1:])]"), ["book: partition", "book: entity_id"]),
@@ -255,6 +255,41 @@ def test_a_change_is_recorded_only_when_it_is_accepted(cli):
     assert changes_of(cli) == changes_of(cli, "--check") == (1, ["pay: source"])
     assert "payments-v2" in json.loads(FILE.read_text())["queues"]
     assert changes_of(cli, "--accept-keys") == changes_of(cli, "--check") == (0, [])
+
+
+def test_each_accepted_change_is_printed_with_its_risk(cli, tmp_path):
+    edit('entity="place"', 'entity="ref"', 'Effect(name="pay")', 'Effect(name="payout")', '"hourly"', '"closing"')
+    before = FILE.read_bytes()
+    accepted = cli("topology", "--accept-keys")[1]["accepted_key_changes"]
+    FILE.write_bytes(before)
+
+    ran = run_in(tmp_path, "topology", "--accept-keys")
+
+    assert [change["part"] for change in accepted] == ["versions entity", "effects", "name"]
+    assert len({change["risk"] for change in accepted}) == 3
+    for change in accepted:
+        assert all(change[field] in ran.out for field in ("consumer", "recorded", "current", "risk"))
+        assert change["remedy"] not in ran.out
+    assert "finish or skip the steps of hourly" in ran.out
+
+
+def test_a_change_that_is_not_recorded_is_not_shown_as_accepted(cli):
+    edit('entity="place"', 'entity="ref"', '"rates", c', '"prices", c')
+    assert cli("topology")[1]["accepted_key_changes"] == []
+
+    edit('"fees", name', '"fees", subject="Fee*", name')
+    code, result = cli("topology", "--accept-keys")
+
+    assert (code, result["written"], result["accepted_key_changes"]) == (1, False, [])
+
+
+def test_a_changed_caller_fails_the_check(cli):
+    edit('name="transfer"', 'name="transfer", caller=lambda request: request.url')
+    cli("topology", "--accept-keys")
+
+    edit("request.url", "request.url.lower()")
+
+    assert changes_of(cli) == (1, ["transfer: caller"])
 
 
 def test_an_added_effect_is_recorded_without_an_alarm(cli):

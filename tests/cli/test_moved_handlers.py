@@ -41,8 +41,12 @@ def app_with(*handlers):
     return app
 
 
+def comparison(before, after):
+    return compare_keys(app_with(*after).declarations, {"keys": key_records(app_with(*before).declarations)})
+
+
 def key_changes(before, after):
-    return compare_keys(app_with(*after).declarations, {"keys": key_records(app_with(*before).declarations)}).changes
+    return comparison(before, after).changes
 
 
 def displaced(before, after):
@@ -113,6 +117,33 @@ def test_other_moves_are_reported(move):
     assert displaced(before, after) == [expected]
 
 
+@pytest.mark.parametrize("sources", SOURCES)
+@pytest.mark.parametrize("container", ["accounts", "refunds"])
+def test_a_split_that_drops_the_subjects_is_reported(sources, container):
+    trigger, stays, moves = SOURCES[sources]
+    before = [on(*stays, trigger=trigger, **PAID), on(*stays, trigger=trigger, **REFUNDED)]
+    after = [on(*stays, trigger=trigger), on(*moves, trigger=trigger, container=container)]
+
+    [change] = key_changes(before, after)
+
+    assert (change.consumer, change.part, change.recorded) == ("book_0", "types", '["Paid", "Refunded"]')
+    assert key_changes(before, [*before, after[1]]) == []  # the remedy
+
+
+TOGETHER = [on("payments", **PAID), on("payments", **REFUNDED)]
+
+
+@pytest.mark.parametrize(
+    ("after", "is_warned"),
+    [([on("payments"), on("refunds")], True), (SEPARATE, True), ([on("v2", subject=["Paid", "Refunded"])], False)],
+    ids=["a split without subjects", "a split with subjects", "a rename"],
+)
+def test_a_split_is_warned_not_to_accept_while_messages_wait(after, is_warned):
+    last_line = comparison(TOGETHER, after).lines("ic")[-1]
+
+    assert ("wait or are scheduled" in last_line) == is_warned
+
+
 RENAMED_TOPIC = on("payments", "ledger", trigger="subscription", renamed_from="old")
 HARMLESS = {
     "no edit after an accepted merge": (MERGED, MERGED),
@@ -123,6 +154,8 @@ HARMLESS = {
         [on("b", renamed_from="a"), on("c", renamed_from="b")],
     ),
     "a rename onto the queue of a removed type": (SEPARATE, [on("payments", **REFUNDED, renamed_from="refunds")]),
+    "the only type loses its subject": ([on("payments", **PAID)], [on("payments")]),
+    "the only handler ignores the other type": (TOGETHER, [on("payments", ignore=["Refunded"])]),
     "a removal": (SEPARATE, SEPARATE[:1]),
     "a removal beside a new type": ([on("payments", **PAID), on("fees")], [on("payments", subject=["Paid", "Lost"])]),
     "a type on both sources": (SEPARATE, [*SEPARATE, on("payments", **REFUNDED)]),

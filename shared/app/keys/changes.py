@@ -10,7 +10,7 @@ from ..checks.shared_sources import OWN_OPTIONS
 from ..declarations import SETTING_REFERENCE, ConsumerDeclaration, Declarations, Trigger, default_name
 from ..errors import DeclarationError
 from .code_digest import old_digest
-from .records import FOR_TYPE, IGNORED_TYPES, TYPES, TYPES_FROM, KeyRecord, key_records
+from .records import FOR_TYPE, IGNORED_TYPES, TYPES, TYPES_FROM, WHOLE_BODY, KeyRecord, key_records
 
 KEYS = "keys"
 """The records are inside `deployment`, which the app ignores, so an earlier release can still load the file."""
@@ -23,9 +23,14 @@ _MOVE_BACK = (
     "put each handler back on its earlier source, with its earlier name= and renamed_from=. "
     "Those options apply to all handlers of a source, so they cannot keep the keys of two consumers"
 )
+_KEEP_HANDLERS = "give each type a handler on this source, with its subject="
+_WAITING_MESSAGES = (
+    "--accept-keys is wrong while messages of a moved type wait or are scheduled, because they stay in the old source."
+)
 _RISKS = {
     "name": _OTHER_CONSUMER,
     "consumer": _OTHER_CONSUMER,
+    TYPES: "One handler now gets all these types, including waiting messages that were meant for another handler.",
     "effects": "An external call can be repeated for a message that has not committed yet.",
     "fingerprint": _REJECTED,
     "meaning": _REJECTED,
@@ -46,14 +51,25 @@ class KeyChange:
     timer: str | None = None
     """The recorded name of a timer that would lose its record."""
 
-    def lines(self) -> list[str]:
+    @property
+    def risk(self) -> str:
+        """What can happen if the change is accepted."""
+        return _RISKS.get(self.part.partition(FOR_TYPE)[0], _PROCESSED_AGAIN)
+
+    @property
+    def may_move_a_type(self) -> bool:
+        return self.part == TYPES or self.part.startswith(f"consumer{FOR_TYPE}")
+
+    def lines(self, *, is_accepted: bool = False) -> list[str]:
+        remedy = [] if is_accepted else [f"    To keep the keys, {self.remedy}."]
+        lead_in = "Now" if is_accepted else "Otherwise"
         return [
             f"  {self.consumer}: {self.part}",
             f"    recorded: {self.recorded or 'not set'}",
             f"    now:      {self.current or 'not set'}",
-            f"    {_RISKS.get(self.part.partition(FOR_TYPE)[0], _PROCESSED_AGAIN)}",
-            f"    To keep the keys, {self.remedy}.",
-            *([f"    Otherwise {finish_first(self.timer)}."] if self.timer else []),
+            f"    {self.risk}",
+            *remedy,
+            *([f"    {lead_in} {finish_first(self.timer)}."] if self.timer else []),
         ]
 
 
@@ -81,6 +97,7 @@ class KeyComparison:
             *([other_python] if has_old_digest else []),
             "If every message keeps its values, or none can arrive again, as in an undeployed app, accept the change:",
             f"  {program} topology --accept-keys",
+            *([_WAITING_MESSAGES] if any(change.may_move_a_type for change in self.changes) else []),
         ]
 
 
@@ -283,11 +300,22 @@ def _changes(
     if restored_name != old_name:
         yield KeyChange(function, "name", old_name, name, f"pass name={old_name!r} to the decorator", timer)
 
+    if _takes_types_together(old, new):
+        yield KeyChange(function, TYPES, old[TYPES], "every type", _KEEP_HANDLERS)
+
     subjects = consumer.subjects if consumer else ()
     for part, before, after in _pairs(old, new, subjects):
-        if _needs_remedy(part, before, after, is_moved=is_moved, is_once=consumer is None):
+        if _needs_remedy(part, before, after, consumer, is_moved=is_moved):
             remedy = _remedy(part, before, after, is_moved=is_moved)
             yield KeyChange(function, part, before, after, remedy, timer if part == "container" else None)
+
+
+def _takes_types_together(old: KeyRecord, new: KeyRecord) -> bool:
+    """Whether a handler without `subject=` now gets several types that the consumer listed, as after a split.
+
+    A record does not say which handler took a type, so this is also true if one handler has dropped its own list.
+    """
+    return TYPES not in new and sum(_was_taken(kind, new) for kind in _listed(old, TYPES)) > 1
 
 
 def _name_with_renamed_from(consumer: ConsumerDeclaration, old_source: str) -> str:
@@ -295,23 +323,28 @@ def _name_with_renamed_from(consumer: ConsumerDeclaration, old_source: str) -> s
     return consumer.name if consumer.options.name is not None else default_name(old_source, consumer.group)
 
 
-def _needs_remedy(part: str, before: str | None, after: str | None, *, is_moved: bool, is_once: bool) -> bool:
-    """Whether a part of a record has changed in a way that needs a remedy of its own."""
+def _needs_remedy(
+    part: str, before: str | None, after: str | None, consumer: ConsumerDeclaration | None, *, is_moved: bool
+) -> bool:
+    """Whether a part of a record has changed in a way that needs a remedy. `consumer` is None for a `once` function."""
     if before == after:
         return False
 
     are_route_parameters = all("route parameter" in (value or "") for value in (before, after))
     if is_moved and are_route_parameters:
         return False  # `renamed_from=`, the remedy for the source, also restores the names of its parameters.
-    if part == "fingerprint" and is_once and None in (before, after):
-        return False  # `once` then compares no content.
-    return not (part == "effects" and _only_adds_effects(before, after))
+    if consumer is None:
+        return not (part == "fingerprint" and None in (before, after))  # `once` then compares no content.
 
-
-def _only_adds_effects(before: str | None, after: str | None) -> bool:
-    if before is None:
-        return True
-    return after is not None and set(before.split(", ")) < set(after.split(", "))
+    if part.partition(FOR_TYPE)[0] == "fingerprint":
+        # An exact copy is still a duplicate. One that only the old selection matched is rejected, which does harm only
+        # on a route, whose client then sends it with a new key.
+        return consumer.trigger is Trigger.HTTP and before != WHOLE_BODY
+    if part == "effects":
+        # An effect that has become repeatable leaves the record, but keeps its name and its recorded results.
+        declared = {effect.name for handler in consumer.handlers for effect in handler.effects}
+        return before is not None and not declared.issuperset(before.split(", "))
+    return True
 
 
 def _remedy(part: str, before: str | None, after: str | None, *, is_moved: bool) -> str:

@@ -33,6 +33,8 @@ type Digest = Callable[[object], str]
 FOR_TYPE = " for "
 TYPES, IGNORED_TYPES, TYPES_FROM = "types", "ignored types", "types from"
 """These entries say which messages the handlers took. No key depends on them."""
+WHOLE_BODY = "whole body"
+"""The entry `fingerprint` of a consumer without that option."""
 _CONVERSIONS = ("strip_whitespace", "to_lower", "to_upper")
 """The string constraints of pydantic that change a value. A model's configuration has them with the prefix `str_`."""
 
@@ -78,7 +80,7 @@ def _record(consumer: ConsumerDeclaration, digest: Digest) -> KeyRecord:
     options = consumer.options
     record = {"container": consumer.container.name}
     if not options.latest_state and consumer.trigger is not Trigger.TIMER:
-        record |= {"source": consumer.key_source, "identity": "message id", "fingerprint": "whole body"}
+        record |= {"source": consumer.key_source, "identity": "message id", "fingerprint": WHOLE_BODY}
     if consumer.methods:  # The brokers build their keys alike, but each kind of route has its own form.
         record["trigger"] = consumer.trigger.value
     selectors: dict[str, object] = {
