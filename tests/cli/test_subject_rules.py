@@ -30,10 +30,35 @@ def test_a_new_subscription_gets_the_rule_and_keeps_it_with_a_further_subject(de
     assert selected() == {"A", "B", *NONE}
 
 
-def test_a_subscription_with_sessions_does_not_get_it(declare):
+def test_a_new_subscription_with_sessions_gets_it_too(declare):
     declare(f'{AUDIT}, subject="A", sessions=True')
 
-    assert selected() == {"A"}
+    assert selected() == {"A", *NONE}
+
+
+@pytest.mark.parametrize(
+    "listed",
+    [{}, {"topology-default": {"sqlExpression": "1=1"}}, {"a": {"correlationFilter": {"label": "A"}}}],
+    ids=["no rule", "1=1", "a subject"],
+)
+def test_an_existing_subscription_with_sessions_does_not_get_it(declare, listed):
+    declare(f"{AUDIT}, sessions=True")
+    with editing(ENTRY) as entry:
+        entry["rules"] = listed
+
+    declare(f'{AUDIT}, subject=["A", "B"], sessions=True')
+
+    assert selected() == {"A", "B"}
+
+
+def test_a_renamed_subscription_with_sessions_is_new(declare):
+    declare(f'{AUDIT}, subject="A", sessions=True')
+    with editing(ENTRY) as entry:
+        del entry["rules"][NO_SUBJECT_RULE]
+
+    declare('on_subscription("news", "audit", renamed_from="events", subject="A", sessions=True')
+
+    assert (selected(), selected("news")) == ({"A"}, {"A", *NONE})
 
 
 def test_a_subscription_whose_rules_lack_it_stays_so(declare):
@@ -57,16 +82,6 @@ def test_a_subscription_that_got_every_message_gets_it_with_its_first_subject(de
     assert selected() == {"A", *NONE}
 
 
-def test_a_subscription_that_gains_sessions_loses_it(declare):
-    declare(f'{AUDIT}, subject="A"')
-    with editing(ENTRY) as entry:
-        entry["requiresSession"] = True
-
-    declare(f'{AUDIT}, subject="A", sessions=True')
-
-    assert selected() == {"A"}
-
-
 def delete_the_rules_for_subjects():
     with editing(ENTRY) as entry:
         entry["rules"] = {NO_SUBJECT_RULE: entry["rules"][NO_SUBJECT_RULE]}
@@ -82,11 +97,12 @@ def test_it_is_not_left_as_the_only_rule(declare):
     assert "To receive every message" in warnings
 
 
-def test_the_only_subject_can_be_replaced(declare):
-    declare(f'{AUDIT}, subject="A"')
+@pytest.mark.parametrize("sessions", [False, True])
+def test_the_only_subject_can_be_replaced(declare, sessions):
+    declare(f'{AUDIT}, subject="A", sessions={sessions}')
     delete_the_rules_for_subjects()
 
-    declare(f'{AUDIT}, subject="B"')
+    declare(f'{AUDIT}, subject="B", sessions={sessions}')
 
     assert selected() == {"B", *NONE}
 

@@ -15,12 +15,15 @@ TO_RECEIVE_ALL = (
     f'"rules": {{"{RESERVED_RULE}": {{"sqlExpression": "1=1"}}}}, and provision.'
 )
 NO_SUBJECT_RULE = "topology-no-subject"
-"""The rule that `topology` adds beside those for `subject=`, and removes where it would do harm."""
+"""The rule that `topology` adds beside those for `subject=`, and removes if it is left alone.
+
+On a subscription with sessions, this name also makes the consumer skip what the rule selects and no handler takes.
+"""
 NO_SUBJECT = {"sqlExpression": "sys.Label IS NULL OR sys.Label = ''"}
 EVENTS_WITHOUT_SUBJECT = (
     "If the real producer sends CloudEvents without a Service Bus subject, the rules for subject= drop them. To "
-    f'receive them, add "no-subject": {json.dumps(NO_SUBJECT)} to the subscription\'s rules in topology.json, and '
-    "provision. A message that has no type at all is then rejected, which blocks its session if it has one."
+    f'receive them, add "{NO_SUBJECT_RULE}": {json.dumps(NO_SUBJECT)} to the subscription\'s rules in topology.json, '
+    "and provision. If the subscription has sessions, deploy the edited file before you provision."
 )
 """Advice for a trial message that has no subject. Adding one would make the trial pass, and hide the loss."""
 

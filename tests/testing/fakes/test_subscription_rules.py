@@ -7,6 +7,7 @@ import pytest
 
 from shared import Ignored, Processed, Reason
 from shared.app import IdempotentApp, Topology
+from shared.app.infrastructure.rules import NO_SUBJECT
 from shared.testing import Harness
 
 
@@ -48,8 +49,11 @@ def billing(listed=None, **options):
 
 @pytest.mark.parametrize("subject", [None, ""])
 @pytest.mark.parametrize("event", [structured, binary])
-async def test_an_event_without_a_subject_is_processed_by_its_type(event, subject):
-    assert await billing().send("events", subject=subject, **event("order.placed")) == Processed(None)
+@pytest.mark.parametrize("sessions", [False, True])
+async def test_an_event_without_a_subject_is_processed_by_its_type(sessions, event, subject):
+    harness = billing(sessions=sessions)
+
+    assert await harness.send("events", subject=subject, session_id="s", **event("order.placed")) == Processed(None)
 
 
 @pytest.mark.parametrize(
@@ -70,13 +74,34 @@ async def test_an_event_of_an_ignored_type_is_not_rejected():
     assert isinstance(await billing(ignore=["order.paid"]).send("events", **structured("order.paid")), Ignored)
 
 
-async def test_a_message_without_a_subject_blocks_no_session():
+@pytest.mark.parametrize("message", [{"body": {"owner": "a"}}, structured("order.paid"), binary("order.paid")])
+async def test_any_other_message_without_a_subject_blocks_no_session(message):
     harness = billing(sessions=True)
 
-    with pytest.raises(LookupError, match="accepts subject=None"):
-        await harness.send("events", {"owner": "a"}, session_id="s")
-
+    assert isinstance(await harness.send("events", session_id="s", **message), Ignored)
     assert await harness.send("events", {"owner": "a"}, subject="order.placed", session_id="s") == Processed(None)
+
+
+async def test_a_session_still_rejects_a_subject_that_no_handler_takes():
+    outcome = await billing(sessions=True).send("events/billing", {"owner": "a"}, subject="order.paid", session_id="s")
+
+    assert outcome.reason is Reason.MALFORMED
+
+
+async def test_a_session_skips_nothing_for_a_rule_that_the_user_has_named():
+    harness = billing({"rules": PLACED | {"no-subject": NO_SUBJECT}, "requiresSession": True})
+
+    assert (await harness.send("events", {"owner": "a"}, session_id="s")).reason is Reason.MALFORMED
+
+
+@pytest.mark.parametrize("broken", [{"id": None}, {"data": {}}])
+async def test_a_session_rejects_an_invalid_event_of_a_handled_type(broken):
+    harness = billing(sessions=True)
+    body = structured("order.placed")["body"] | broken
+
+    await harness.send("events", body, session_id="s", content_type="application/cloudevents+json")
+
+    assert len(harness.rejected()) == 1
 
 
 @pytest.mark.parametrize("sessions", [False, True])
@@ -90,6 +115,7 @@ async def test_the_advice_for_an_event_without_a_subject_gets_it_processed(event
     advised = billing({"rules": PLACED | json.loads(f"{{{entry}}}"), "requiresSession": sessions})
 
     assert await advised.send("events", **message) == Processed(None)
+    assert isinstance(await advised.send("events", {"owner": "a"}, session_id="s"), Ignored) == sessions
 
 
 async def test_a_message_with_another_subject_gets_no_advice_about_events():
