@@ -1,6 +1,7 @@
 """Runs handlers that select messages by type under `dev`, and resubmits a message whose type had no handler."""
 
 import json
+import re
 import shutil
 
 import pytest
@@ -11,6 +12,7 @@ from azure.servicebus.amqp import AmqpAnnotatedMessage
 
 from tests.docs.pages import ROOT
 from tests.support.dev import run, running_dev
+from tests.support.terminal import run_in
 from tests.support.waiting import wait_until
 
 APP = """
@@ -40,6 +42,10 @@ async def by_label(message: dict, work):
 async def in_order(message: dict, work): ...
 
 
+@app.on_subscription("existing", "audit", subject="Opened", sessions=True, **accounts)
+async def in_existing_sessions(message: dict, work): ...
+
+
 @app.on_subscription(
     "unfiltered", "audit", subject="Opened", subject_from=SystemProperty("subject"), ignore=["*"], **accounts
 )
@@ -62,6 +68,8 @@ def folder(tmp_path_factory):
     tmp_path = tmp_path_factory.mktemp("routing")
     shutil.copy(ROOT / "host.json", tmp_path)
     (tmp_path / "function_app.py").write_text(APP)
+    topics = {"existing": {"subscriptions": {"audit": {"requiresSession": True}}}}
+    (tmp_path / "topology.json").write_text(json.dumps({"topics": topics}))
     with running_dev(tmp_path) as dev:
         dev.until("Ready")
         yield tmp_path
@@ -141,8 +149,22 @@ def test_a_message_without_a_type_is_dead_lettered_and_its_copy_needs_no_subject
     wait_until(lambda: "opened" in ids_in(folder, "repaired"))
 
 
+def test_a_new_subscription_with_sessions_processes_an_event_behind_another_readers_message(folder):
+    untyped = result_of(folder, "ordered", "--session", "s", body=DATA)
+    event = result_of(folder, "ordered", "--session", "s", body=OPENED | {"id": "in-order", "data": DATA})
+
+    assert [untyped["outcome"], event["outcome"]] == ["ignored", "processed"]
+
+
+def test_doctor_finds_the_rules_of_new_and_existing_subscriptions_with_sessions(folder):
+    report = run_in(folder, "doctor").out
+
+    for topic in ("ordered", "existing"):
+        assert re.search(f"ok +rules of subscription {topic}/audit", report), report
+
+
 def test_send_explains_a_message_that_no_rule_selects(folder):
-    in_session = result_of(folder, "ordered", "--session", "s", body=OPENED | {"id": "lost", "data": DATA})
+    in_session = result_of(folder, "existing", "--session", "s", body=OPENED | {"id": "lost", "data": DATA})
     of_other_type = result_of(folder, "filtered", "--subject", "Closed", body=DATA)
 
     assert "sys.Label IS NULL" in in_session["detail"]

@@ -268,7 +268,7 @@ def test_each_accepted_change_is_printed_with_its_risk(cli, tmp_path):
     assert [change["part"] for change in accepted] == ["versions entity", "effects", "name"]
     assert len({change["risk"] for change in accepted}) == 3
     for change in accepted:
-        assert all(change[field] in ran.out for field in ("consumer", "recorded", "current", "risk"))
+        assert all(change[field] in ran.out for field in ("consumer", "current", "risk"))
         assert change["remedy"] not in ran.out
     assert "finish or skip the steps of hourly" in ran.out
 

@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 
 from shared.app import Topology
+from shared.app.infrastructure.rules import NO_SUBJECT
 from tests.support.terminal import run_in
 
 FILE = Path("topology.json")
@@ -161,7 +162,8 @@ def test_the_code_decides_on_sessions_and_on_the_rules_for_subjects(declare):
         written |= OWN_RULES
     assert "north" in declare('on_subscription("c", "s", renamed_from="a", sessions=True, subject="B"')
     new = entry("topics.c.subscriptions.s")
-    assert (new["requiresSession"], list(new["rules"].values())) == (True, [{"correlationFilter": {"label": "B"}}])
+    assert new["requiresSession"]
+    assert list(new["rules"].values()) == [{"correlationFilter": {"label": "B"}}, NO_SUBJECT]
 
 
 def test_other_readers_are_named_and_not_copied(declare):

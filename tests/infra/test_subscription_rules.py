@@ -208,6 +208,16 @@ def test_a_file_without_rules_leaves_a_filter_that_was_set_by_hand(subscription,
     assert subscription.provision(template, {}) == []
 
 
+def test_a_new_subscription_with_sessions_is_provisioned_with_the_rule_for_no_subject(user):
+    assert user.declare('subject="Placed", sessions=True') == ""
+
+    user.provision()
+    user.deploy()
+
+    assert "topology-no-subject" in user.subscription.rules
+    assert user.hook_warnings() == ""
+
+
 @pytest.mark.parametrize("templates", ["template", "released"])
 def test_the_rules_that_topology_generates_deliver_the_subjects(user, request, templates):
     assert user.declare('subject=["Placed", "Paid"]') == ""
