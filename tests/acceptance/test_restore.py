@@ -39,7 +39,7 @@ from .test_deployments import Machine, install
 
 PAGE = (ROOT / "docs/recovery.md").read_text()
 RESTORE, COPY_ROLES, SWITCH, FIND_KEYS, FREE_KEYS, EXPORT, REPLAY_EXPORT = re.findall(
-    r"```sh\n(.*?)```", PAGE, re.DOTALL
+    r"```sh\n(.*?)```", PAGE.partition("### Switching to the restored account")[2], re.DOTALL
 )
 ENTRY = re.search(r'```json\n("Cosmos.*?)```', PAGE, re.DOTALL)[1]
 ORDERS = re.search(r'"orders.jsonl"\n(.*?)```', PAGE, re.DOTALL)[1]
