@@ -68,7 +68,7 @@ def folder(tmp_path, provider):
     with running(tmp_path, app_for(provider), "info") as (folder, dev):
         dev.until("Ready")
         order = {"id": "order", "customer": "ann", "cents": 500}
-        seeded = run_in(folder, "documents", "put", "orders", "--partition", "o1", stdin=json.dumps(order))
+        seeded = run_in(folder, "documents", "put", "orders", "o1", stdin=json.dumps(order))
         assert seeded.code == 0, seeded
         yield folder
 
