@@ -3,16 +3,17 @@
 The `verify` test helper can pause an invocation or inject a fault at each of these calls.
 """
 
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Mapping
 from contextvars import ContextVar
 from dataclasses import dataclass, field
-from datetime import timedelta
+from datetime import datetime, timedelta
 from enum import Enum, auto
 from functools import cache
 from pathlib import Path
 from typing import Any
 
 from ...idempotency import Outcome
+from ...idempotency.outbox.origin import Origin
 from ..messages import Response
 
 _PACKAGE = Path(__file__).parents[2]
@@ -20,6 +21,8 @@ _LIBRARY = [_PACKAGE / name for name in ("app", "idempotency", "stores", "testin
 
 type Partition = tuple[str, str | None]
 """A container and a partition key value; None stands for a query across all partitions."""
+type RunTimes = Mapping[tuple[str, str], datetime]
+"""Values of `work.origin.at`, by partition and key digest. A timer's invocation can have several."""
 
 
 class CallKind(Enum):
@@ -68,6 +71,28 @@ class Invocation:
     """The name of the invoked function, if it has one of the SDK's own triggers."""
     ahead: timedelta = timedelta()
     """How far the handler's clock is ahead of the sandbox's, because `verify` does not wait for a delayed message."""
+    times: dict[tuple[str, str], datetime] = field(default_factory=dict)
+    """The times of the handler's latest runs, as in `RunTimes`."""
+    committed_times: dict[tuple[str, str], datetime] = field(default_factory=dict)
+    """Those of `times` whose run has committed."""
+    replayed_times: RunTimes = field(default_factory=dict)
+    """The times that the handler gets instead of the clock's, when `verify` replays a message."""
+
+    def start_run(self, origin: Origin, now: datetime) -> datetime:
+        """Return the `work.origin.at` for a run of the handler, and record it."""
+        message = origin.partition, origin.key.digest
+        at = now + self.ahead if self.ahead else origin.at
+        if self.replayed_times:
+            # A published message has another key in a replay if that rests on a generated id.
+            at = self.replayed_times.get(message) or max(self.replayed_times.values())
+
+        self.times[message] = at
+        return at
+
+    def note_commit(self, partition: str, digest: str) -> None:
+        """Record that this invocation has stored a completed marker."""
+        if at := self.times.get((partition, digest)):
+            self.committed_times[partition, digest] = at
 
 
 INVOCATION: ContextVar[Invocation] = ContextVar("invocation")

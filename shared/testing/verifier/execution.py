@@ -18,12 +18,14 @@ from functools import partial
 from typing import Any
 
 from ...idempotency import Busy, Doubtful, Duplicate, Outcome, Processed, Reason, Rejected, TransientFailure
-from ..fakes.calls import INVOCATION, Call, CallKind, Invocation, Partition
+from ..fakes.calls import INVOCATION, Call, CallKind, Invocation, Partition, RunTimes, from_user_code
+from ..fakes.loop import RealIOError
 from ..fakes.routing import Envelope
 from ..fakes.sandbox import Sandbox
 from ..messages import Message, PublishedMessage
 from ..report import Step, Violation
 from .choices import Choices
+from .network import refuse_connections
 
 MAX_JOBS = 100
 """The limit on messages in one run, including published ones. Exceeding it suggests a publishing cycle."""
@@ -35,6 +37,10 @@ _MAX_STEPS = 20_000
 """The limit on scheduling steps in one run. It stops a handler that polls forever."""
 _REDELIVERY_SECONDS = 60.0
 """The delay before a failed message is redelivered. It equals the default lock duration of Service Bus."""
+_REPLACE_CLIENT = (
+    "verify runs a handler hundreds of times, and would repeat the call. Make a call that changes something through "
+    "work.effect(). Mock a call that only reads, as with dependencies=."
+)
 
 type Option = Callable[[], None]
 
@@ -80,6 +86,8 @@ class Job:
     """Whether this message, or one of its ancestors, was published with a delay."""
     ahead: timedelta = timedelta()
     """How far its handler's clock is ahead in every delivery, so that the first one is not early."""
+    replayed_times: RunTimes = field(default_factory=dict)
+    """In a replay, the `times` of the original job."""
     deliveries: list["Attempt"] = field(default_factory=list)
     published: list[PublishedMessage] = field(default_factory=list)
     last_read: int = 0
@@ -93,6 +101,13 @@ class Job:
         the messages by this step gives the order that is most likely to match.
         """
         return self.last_commit or self.last_read
+
+    @property
+    def times(self) -> RunTimes:
+        """The `work.origin.at` of the run that committed, or of the last run if none did."""
+        latest = {message: at for attempt in self.deliveries for message, at in attempt.times.items()}
+        committed = {message: at for attempt in self.deliveries for message, at in attempt.committed_times.items()}
+        return latest | committed
 
     @property
     def outcomes(self) -> list[Outcome]:
@@ -142,6 +157,7 @@ class Execution:
         self._running: list[Attempt] = []
         """The deliveries in progress, starting with the one that ran most recently."""
         self._violation: Violation | None = None
+        self._refused_connections: list[RealIOError] = []
         sandbox.gate = self._gate
 
     def run(self, jobs: Sequence[Job], count: int = 1) -> None:
@@ -175,6 +191,9 @@ class Execution:
             return False
         option()
         self._sandbox.loop.run_until_idle()
+        if self._refused_connections:
+            error = from_user_code(self._refused_connections[0])
+            raise Violation("A handler connects to another machine.", [str(error)], _REPLACE_CLIENT, cause=error)
         if self._violation:
             raise self._violation
         self._collect_published()
@@ -259,13 +278,14 @@ class Execution:
 
     def _deliver(self, job: Job, count: int, phrase: str) -> None:
         label = f"{job.label} (copy {len(job.deliveries) + 1})" if job.deliveries else job.label
-        attempt = Attempt(job=job, label=label, count=count, ahead=job.ahead)
+        attempt = Attempt(job=job, label=label, count=count, ahead=job.ahead, replayed_times=job.replayed_times)
         self.steps.append(Step(label, phrase))
         job.deliveries.append(attempt)
         self._running.insert(0, attempt)
         attempt.task = self._sandbox.loop.create_task(self._serve(attempt))
 
     async def _serve(self, attempt: Attempt) -> None:
+        refuse_connections(self._refused_connections.append)
         await self._sandbox.invoke(attempt.job.envelope, attempt.count, attempt)
         error = attempt.error
         if attempt.ended:

@@ -66,7 +66,7 @@ async def test_a_retry_of_the_delayed_message_does_not_set_back_the_clock_of_wha
     async def follow_up(message: dict, work):
         assert work.origin.at >= datetime.fromisoformat(message["at"])
 
-    await verify(app, ONE, ignore=["at"], schedules=20)
+    await verify(app, ONE, schedules=20)
 
 
 async def test_a_bug_behind_a_deadline_is_found():
