@@ -3,16 +3,19 @@
 Test documents are written to a partition of their own and deleted afterwards.
 """
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from datetime import UTC, datetime
 from functools import partial
+from http import HTTPStatus
+from typing import cast
 from uuid import uuid4
 
-from azure.cosmos.exceptions import CosmosResourceNotFoundError
+from azure.cosmos.exceptions import CosmosHttpResponseError, CosmosResourceNotFoundError
 
 from ...app import Service
 from ...app.once.declaration import DEFAULT_TABLE
 from ...idempotency import Conflict, Create, Delete, PreconditionFailed, Replace, Store
+from ...idempotency.documents.pages import Order, SortedStore
 from ...idempotency.storage.partition_key import PartitionKey
 from ..environment.services import Services
 from .checks import Check, CheckFailed, CheckWarning, Role
@@ -41,6 +44,9 @@ def checks(services: Services) -> Iterator[Check]:
         if (described := services.topology.containers.get(name)) and (seconds := described.default_ttl):
             what = f"container {name} has a default time to live of {seconds} s"
             yield Check(what, _READER, partial(_check_default_ttl, services, name, seconds))
+        if described and (paths := described.indexed_paths):
+            what = f"container {name} indexes the paths that the app needs"
+            yield Check(what, _READER, partial(_check_indexes, store, paths))
         safe = "batches are atomic, ETags are enforced, clocks agree"
         # A batch needs several documents in one partition, which is impossible if the partition key includes the id.
         if not PartitionKey.parse(store.partition_property).includes_id:
@@ -77,6 +83,28 @@ async def _check_default_ttl(services: Services, container: str, described: int)
         had, entry = (f"{found} s", f"set defaultTtl to {found}") if found > 0 else ("none", "remove defaultTtl")
         raise CheckFailed(f"It has {had}, and provisioning would change that. To keep it, {entry} in topology.json.")
     return "the library's own documents do not use it"
+
+
+async def _check_indexes(store: Store, paths: Sequence[str]) -> None:
+    """Sort an empty partition by each path. Cosmos DB refuses that without an index, so no policy has to be parsed."""
+    await _check_settings(store)  # A request that the container refuses for another reason fails here.
+    partition = PartitionKey.parse(store.partition_property).placeholder("doctor")
+
+    missing = []
+    for path in paths:
+        order = Order(path.removesuffix("/?").split("/")[1:], descending=False)
+        try:
+            await cast(SortedStore, store).find_sorted(partition, {}, order, limit=1)
+        except CosmosHttpResponseError as error:
+            if error.status_code != HTTPStatus.BAD_REQUEST:
+                raise
+            missing.append(path)
+
+    if missing:
+        raise CheckFailed(
+            f"It has no index for {', '.join(missing)}, so queries that sort by such a field fail, and filters scan. "
+            "Include each path in its indexing policy, or run `azd provision --no-state` if the templates created it."
+        )
 
 
 async def _check_commits(services: Services, container: str) -> None:
