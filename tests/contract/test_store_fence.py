@@ -1,15 +1,20 @@
 """Tests the fence on every store, and in containers with a hierarchical key, a unique key or a default TTL."""
 
 import asyncio
+from functools import partialmethod
+from uuid import uuid4
 
 import pytest
 
-from shared.idempotency import Create, Processed, Unsent
+from local.cosmos.faults import Fault, When
+from shared.idempotency import Create, Processed, Unsent, Upsert
+from shared.idempotency.documents import queries
 from shared.idempotency.documents.fence_document import FENCE
 from shared.idempotency.markers.placement import EntityAsMarker
-from shared.idempotency.storage.store import AnyOf, SeparateReads
+from shared.idempotency.storage.store import AnyOf, SeparatePages, SeparateReads
 from shared.stores.cosmos_account import check_contents
 from shared.stores.cosmos_paging import Query
+from shared.stores.table_requests import TableRequests
 from tests.support.counter import Bench, delivery, kinds
 
 from . import assumes
@@ -176,3 +181,48 @@ async def test_find_returns_a_document_once_although_two_pages_have_it(cosmos, m
     await cosmos.store.commit(cosmos.partition, [Create("a", {})])
     monkeypatch.setattr(Query, "items", twice)
     assert [document.id for document in await cosmos.store.find(cosmos.partition, {}, limit=9)] == ["a"]
+
+
+@pytest.mark.parametrize("most_parameters", [4000, 0], ids=["exact", "by ranges"])
+@pytest.mark.parametrize("seat", ["A1", "A2", "A9"], ids=["on the first page", "after an empty page", "no match"])
+async def test_a_check_says_whether_it_took_several_pages(database, cosmos, monkeypatch, seat, most_parameters):
+    monkeypatch.setattr("shared.stores.cosmos._MOST_PARAMETERS", most_parameters)
+    await cosmos.store.commit(cosmos.partition, [Create("a", {"seat": "A1"}), Create("b", {"seat": "A2"})])
+    whole = await cosmos.store.find(cosmos.partition, AnyOf([{"seat": seat}]), limit=2)
+
+    database.server.faults.add(Fault(operation="Query", scan_limit=1))
+    split = await cosmos.store.find(cosmos.partition, AnyOf([{"seat": seat}]), limit=2)
+
+    assert not isinstance(whole, SeparatePages)
+    assert isinstance(split, SeparatePages)
+    assert split == whole
+
+
+async def test_a_read_whose_first_page_was_empty_says_so(database, cosmos):
+    await cosmos.store.commit(cosmos.partition, [Create("a", {}), Create("b", {})])
+    database.server.faults.add(Fault(operation="Query", scan_limit=0))
+    assert isinstance(await cosmos.store.read_many(cosmos.partition, ["a", "b"]), SeparateReads)
+
+
+async def test_a_check_of_a_table_says_whether_it_took_several_pages(database, orders_table, monkeypatch):
+    store = await store_with(database, orders_table, "/show", "table")
+    partition = uuid4().hex
+    await store.commit(partition, [Create("a", {}), Create("b", {})])
+    assert not isinstance(await store.find(partition, AnyOf([{}]), limit=9), SeparatePages)
+
+    monkeypatch.setattr(TableRequests, "pages", partialmethod(TableRequests.pages, size=1))
+    assert isinstance(await store.find(partition, AnyOf([{}]), limit=9), SeparatePages)
+
+
+async def test_a_match_that_moves_between_two_pages_of_the_check_is_noticed(database, cosmos):
+    store = cosmos.store
+    await store.commit(cosmos.partition, [Create("seat-1", {}), Create("seat-2", {"guest": "ann"})])
+
+    database.server.faults.add(Fault(operation="Query", scan_limit=1, hold=True, when=When.AFTER))
+    found_no_seat = queries.Query({"guest": "ann"}, 9, [])
+    check = asyncio.create_task(queries.changed_match(store, cosmos.partition, [found_no_seat], None))
+    await database.server.holds.until(1)
+    await store.commit(cosmos.partition, [Upsert("seat-1", {"guest": "ann"}), Upsert("seat-2", {})])
+    database.server.holds.release()
+
+    assert await check == "seat-1"

@@ -2,13 +2,16 @@
 
 One request for each query would not show that. A document that moves from one result to another could hide between two
 requests, so a single request asks for everything that any of the queries matches.
+
+The database can still split its answer into pages, between which a match can move. Such an answer counts only if the
+next one is equal. A match can escape both answers, but refusing every split answer would stall a large scan for good.
 """
 
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from functools import cached_property
 
-from ..storage.store import AnyOf, Document, Store, Where
+from ..storage.store import AnyOf, Document, SeparatePages, Store, Where
 from .filters import forms_of, matches
 
 
@@ -38,8 +41,8 @@ def versions_checked_by(queries: Iterable[Query]) -> set[tuple[str, str]]:
 async def changed_match(store: Store, partition: str, queries: Iterable[Query], bookmark: str | None) -> str | None:
     """Return the id of a document that gives a query another result now, or None if there is none."""
 
-    async def current(filters: Sequence[Where], limit: int) -> Mapping[str, str]:
-        return _etags_of(await store.find(partition, AnyOf(filters), limit=limit, bookmark=bookmark))
+    async def current(filters: Sequence[Where], limit: int) -> Sequence[Document]:
+        return await store.find(partition, AnyOf(filters), limit=limit, bookmark=bookmark)
 
     distinct = _distinct(queries)
     complete = [query for query in distinct if query.is_complete]
@@ -47,23 +50,28 @@ async def changed_match(store: Store, partition: str, queries: Iterable[Query], 
         return changed
 
     # A truncated result only has to be truncated again. It need not have the same documents.
-    truncated: list[tuple[Query, Mapping[str, str]]] = []
+    to_repeat: list[tuple[Sequence[Where], int, Mapping[str, str]]] = []
     for query in distinct:
         if not query.is_complete:
-            etags = await current([query.where], query.limit)
+            found = await current([query.where], query.limit)
+            etags = _etags_of(found)
             if len(etags) < query.limit:
                 return changed_version(query.etags, etags)
-            truncated.append((query, etags))
+            if len(distinct) > 1 or isinstance(found, SeparatePages):
+                to_repeat.append(([query.where], query.limit, etags))
 
     if complete:
         expected = dict(versions_checked_by(complete))
-        etags = await current([query.where for query in complete], len(expected) + 1)
-        if changed := changed_version(expected, etags):
+        filters = [query.where for query in complete]
+        found = await current(filters, len(expected) + 1)
+        if changed := changed_version(expected, _etags_of(found)):
             return changed
+        if isinstance(found, SeparatePages):
+            to_repeat.insert(0, (filters, len(expected) + 1, expected))
 
     # Documents that have the same ETags before and after the other requests have matched in between.
-    for query, etags in truncated if len(distinct) > 1 else ():
-        if changed := changed_version(etags, await current([query.where], query.limit)):
+    for repeated, limit, etags in to_repeat:
+        if changed := changed_version(etags, _etags_of(await current(repeated, limit))):
             return changed
     return None
 

@@ -1,9 +1,13 @@
 """The queries of a run, or of the runs that share a commit, are checked at one moment."""
 
+from types import SimpleNamespace
+from unittest.mock import AsyncMock
+
 import pytest
 
-from shared.idempotency import Create, Processed, TooLarge, Upsert
-from shared.idempotency.storage.store import AnyOf
+from shared.idempotency import Create, Document, Processed, TooLarge, Upsert
+from shared.idempotency.documents.queries import Query, changed_match
+from shared.idempotency.storage.store import AnyOf, SeparatePages
 from tests.idempotency.slow_store import slow_bench
 from tests.support.counter import delivery, many
 from tests.support.effect_bench import virtual_time
@@ -99,3 +103,38 @@ async def test_a_result_that_was_too_large_must_be_so_at_the_check(asks_twice, c
     after_queries(bench, changes)
 
     assert await bench.consumer().consume(delivery({"asks_twice": asks_twice})) == Processed(result)
+
+
+ANN = Document("a", {"status": "active"}, "1")
+BOB = Document("b", {"status": "active"}, "2")
+CEM = Document("c", {"status": "active"}, "3")
+
+
+async def check_with_answers(queries, answers):
+    """Return the check's verdict. It must ask for exactly these answers."""
+    store = SimpleNamespace(find=AsyncMock(side_effect=answers))
+    changed = await changed_match(store, "1", queries, None)
+    assert store.find.await_count == len(answers)
+    return changed
+
+
+@pytest.mark.parametrize("limit", [9, 1], ids=["complete", "truncated"])
+@pytest.mark.parametrize(
+    ("answers", "changed"),
+    [
+        ([[ANN]], None),
+        ([SeparatePages([ANN]), [ANN]], None),
+        ([SeparatePages([ANN]), SeparatePages([ANN])], None),
+        ([SeparatePages([ANN]), SeparatePages([BOB])], "a"),
+        ([SeparatePages([])], "a"),
+    ],
+    ids=["one page", "then one page", "two equal answers", "two different answers", "a change at once"],
+)
+async def test_an_answer_of_several_pages_counts_only_if_the_next_is_equal(limit, answers, changed):
+    assert await check_with_answers([Query({"status": "active"}, limit, [ANN])], answers) == changed
+
+
+async def test_a_truncated_result_is_confirmed_after_both_answers_for_the_other_queries():
+    queries = [Query({"id": "a"}, 9, [ANN]), Query({"id": "b"}, 1, [BOB])]
+    answers = [[BOB], SeparatePages([ANN]), SeparatePages([ANN]), [CEM]]
+    assert await check_with_answers(queries, answers) == "b"
