@@ -108,5 +108,5 @@ def _distinct(queries: Iterable[Query]) -> list[Query]:
     return list(distinct.values())
 
 
-def _etags_of(documents: Iterable[Document]) -> dict[str, str]:
+def _etags_of(documents: Iterable[Document]) -> Mapping[str, str]:
     return {document.id: document.etag for document in documents}
