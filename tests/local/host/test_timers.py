@@ -86,6 +86,32 @@ async def test_a_crash_counts_as_a_failed_run_and_is_not_repeated(storage: str, 
         assert [due(run) for run in runs] == [first["Next"], first["Next"] + HOUR]
 
 
+async def test_a_worker_that_exits_with_code_0_is_restarted(storage: str, tmp_path: Path) -> None:
+    async with staged_timers(storage, tmp_path) as stage:
+        first = await stage.first_status("hourly")
+        stage.order("hourly", "exit")
+        stage.advance_to(first["Next"])
+        await stage.updated("hourly", first)
+
+        stage.advance_to(first["Next"] + HOUR)
+        before, after = await stage.sees("hourly", 2)
+
+        assert before["pid"] != after["pid"]
+
+
+async def test_a_run_that_a_stopping_host_gives_up_is_not_repeated(storage: str, tmp_path: Path) -> None:
+    """Microsoft's host ends the worker ten seconds after SIGTERM, and stores the status as after any run."""
+    async with staged_timers(storage, tmp_path, stop_grace=MOMENT / 10) as stage:
+        first = await stage.first_status("hourly")
+        stage.order("hourly", "hold")
+        stage.advance_to(first["Next"])
+        await stage.sees("hourly", 1)
+
+        await stage.host.stop()
+
+        assert (await stage.first_status("hourly"))["Next"] == first["Next"] + HOUR
+
+
 async def test_a_long_run_is_followed_at_once_and_not_past_due(storage: str, tmp_path: Path) -> None:
     """Of the occurrences missed meanwhile the first runs, not marked past due, and the others never do."""
     async with staged_timers(storage, tmp_path) as stage:

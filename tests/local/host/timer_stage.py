@@ -82,6 +82,7 @@ async def staged_timers(
     off: str = "nobody",
     app: Path = TIMER_APP,
     more: Mapping[str, str] = MappingProxyType({}),
+    stop_grace: timedelta | None = None,
 ) -> AsyncIterator[TimerStage]:
     """A host whose clock is so far ahead; it is the same app to its storage as long as the folder is the same.
 
@@ -96,7 +97,7 @@ async def staged_timers(
         f"AzureWebJobs.{off}.Disabled": "true",
         **more,
     }
-    host = FunctionsHost(app, settings)
+    host = FunctionsHost(app, settings, stop_grace=stop_grace)
     host.advance_clock(ahead)
     if host.now().minute >= LAST_MINUTE:
         host.advance_clock(timedelta(minutes=60 - LAST_MINUTE))

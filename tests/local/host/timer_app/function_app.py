@@ -25,6 +25,8 @@ async def act(timer: func.TimerRequest, context: func.Context) -> None:
     match do:
         case "hold":
             await released.wait()
+        case "exit":
+            os._exit(0)
         case "raise":
             raise ValueError("no such ledger")
 
