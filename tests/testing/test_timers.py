@@ -123,12 +123,24 @@ async def test_failed_steps_are_listed_and_retried():
     assert await invoices(harness, "ann") == ["due"]
 
 
+async def fail(occurrence: Occurrence, work: UnitOfWork) -> None:
+    raise KeyError("cursor")
+
+
+async def test_the_latest_failure_of_a_poll_is_listed():
+    harness = Harness(billing(fail, "0 * * * * *", catch_up=False), now=FEB)
+
+    await harness.run_timers(timedelta(minutes=3))
+
+    assert harness.unfinished() == [UnfinishedStep("billing", at(2, 1, 2, 3), "", "failing", "KeyError")]
+
+
 async def test_the_failure_of_a_timer_without_a_list_of_steps_is_raised():
-    async def poll(occurrence: Occurrence, work: UnitOfWork) -> None:
-        raise KeyError("cursor")
+    async def due(now):
+        yield Occurrence("billing", FEB)
 
     with pytest.raises(KeyError):
-        await Harness(billing(poll, "0 * * * * *", catch_up=False)).run_timers(DAY)
+        await Harness(billing(fail, "0 * * * * *", due=due), now=FEB).run_timers(DAY)
 
 
 async def test_two_workers_commit_a_time_once():

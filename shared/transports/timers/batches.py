@@ -35,14 +35,14 @@ class Batches:
         due_until: datetime,
         *,
         catch_up: bool,
-        has_effects: bool,
+        finishes_each_step: bool,
         ignores_pauses: bool,
     ) -> None:
         self._partitions = partitions
         self._clock = clock
         self._due_until = due_until
         self._catch_up = catch_up
-        self._has_effects = has_effects
+        self._finishes_each_step = finishes_each_step
         self._ignores_pauses = ignores_pauses
 
         self._tried: set[tuple[str, datetime]] = set()
@@ -124,7 +124,7 @@ class Batches:
         for step in steps:
             record.add(step)
         for old in replaced:
-            if old.due < due and (old.state is State.REJECTED or not self._has_effects):
+            if old.due < due and (old.state is State.REJECTED or not self._finishes_each_step):
                 record.replace(old, None)
         return steps
 
@@ -133,9 +133,8 @@ class Batches:
 
         It never replaces a step that is running, or a crashed one, which must run alone.
         """
-        keeps_order = self._catch_up or self._has_effects
         steps = record.steps_in(partition)
-        return any(step.holds_up and (keeps_order or step.state in _IRREPLACEABLE) for step in steps)
+        return any(step.holds_up and (self._finishes_each_step or step.state in _IRREPLACEABLE) for step in steps)
 
     def _enter_extra(self, record: Record, due: datetime, partitions: Sequence[str]) -> Sequence[Step]:
         now = self._clock.now()

@@ -11,7 +11,10 @@ from .record import State, Step
 class Result:
     step: Step
     state: State | None
-    """None if the step has finished, and `WAITING` if it has not started."""
+    """None if the step has finished, and `WAITING` if it has not started.
+
+    `CRASHED` if it could not start, because the worker that crashed still has its claim.
+    """
     cause: str = ""
     place: str = ""
 

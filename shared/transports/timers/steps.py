@@ -4,7 +4,7 @@ from datetime import timedelta
 from traceback import walk_tb
 from typing import Any, cast
 
-from ...idempotency import IdempotentConsumer, Occurrence, Reason, Rejected, TransientFailure
+from ...idempotency import Busy, IdempotentConsumer, Occurrence, Reason, Rejected, TransientFailure
 from ...idempotency.descriptions.description import Code, Description, joined
 from ...idempotency.diagnostics.code_locations import innermost_own_line
 from ...idempotency.errors import HandlerTimeout
@@ -57,15 +57,24 @@ class StepRunner:
         try:
             if await self._partitions.is_gone(step.partition):
                 return await self._without_partition(record, step)
-            return await self._consume(step, cast(Cursor, record.head.cursor).zone_of(step.due))
+            return await self._consume(step, cast(Cursor, record.head.cursor))
         except Exception as error:  # noqa: BLE001 - a firing raises it once the other steps have run
             self.failure = self.failure or error
             return _failed(step, error)
 
-    async def _consume(self, step: Step, zone: str) -> Result:
-        delivery = Occurrence(self._consumer.name, step.due, step.partition).delivery(attempt=step.tries, zone=zone)
+    async def _consume(self, step: Step, cursor: Cursor) -> Result:
+        # Up to release 0.16.0, a poll ran without a record. A redelivery's marker is read before the handler runs.
+        may_have_run = not self._catch_up and step.due < cursor.since
+        attempt = step.tries + 1 if may_have_run else step.tries
+
+        occurrence = Occurrence(self._consumer.name, step.due, step.partition)
+        delivery = occurrence.delivery(attempt=attempt, zone=cursor.zone_of(step.due))
+
         patience = _STEP_PATIENCE if step.partition else PATIENCE
         outcome = await self._consumer.consume(delivery, patience=patience, started=self._started)
+        if isinstance(outcome, Busy) and step.description.code is Code.CRASHED:
+            self.failure = self.failure or TransientFailure(outcome.description)
+            return Result(step, State.CRASHED)
         if not isinstance(outcome, Rejected):
             raise_unless_finished(outcome)
             return Result(step, None)

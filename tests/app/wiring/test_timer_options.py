@@ -58,20 +58,20 @@ def test_a_mistake_is_refused_with_its_remedy(schedule, options, remedy):
 
 
 @pytest.mark.parametrize(
-    ("schedule", "options", "is_resumed"),
+    ("schedule", "options"),
     [
-        ("0 0 * * * *", {}, True),
-        ("0 * * * * *", {"catch_up": True}, True),
-        ("0 * * * * *", {"due": due}, True),
-        (NEVER, {"due": due}, True),
-        ("0 0 5 29 2 Mon", {}, True),
-        ("0 * * * * *", {"catch_up": False}, False),
-        (DAILY, {"catch_up": False, "for_each": MEMBER}, True),
-        (DAILY, {"catch_up": False, "effects": [Effect(name="charge")]}, True),
+        ("0 0 * * * *", {}),
+        ("0 * * * * *", {"catch_up": True}),
+        ("0 * * * * *", {"due": due}),
+        (NEVER, {"due": due}),
+        ("0 0 5 29 2 Mon", {}),
+        ("0 * * * * *", {"catch_up": False}),
+        (DAILY, {"catch_up": False, "for_each": MEMBER}),
+        (DAILY, {"catch_up": False, "effects": [Effect(name="charge")]}),
     ],
 )
-def test_only_a_timer_with_a_record_adds_resume_timers(schedule, options, is_resumed):
-    assert ("resume_timers" in functions(schedule, **options)) == is_resumed
+def test_every_timer_adds_resume_timers(schedule, options):
+    assert "resume_timers" in functions(schedule, **options)
 
 
 @pytest.mark.parametrize(

@@ -20,7 +20,7 @@ MEMBERS = ["ann", "bob", "cy"]
 class Gym:
     """A timer that charges each member daily. `faults` says what goes wrong for a member."""
 
-    def __init__(self, members):
+    def __init__(self, members, **options):
         self.members = members
         self.faults = {}
         self.charges = Counter()
@@ -34,13 +34,9 @@ class Gym:
         async def look_up(key):
             return Done(None) if key in self.keys else None
 
-        @self.app.on_timer(
-            "0 0 2 * * *",
-            name="billing",
-            container=container,
-            for_each={"id": "member"},
-            effects=[Effect(name="charge", look_up=look_up)],
-        )
+        options = {"for_each": {"id": "member"}, "effects": [Effect(name="charge", look_up=look_up)], **options}
+
+        @self.app.on_timer("0 0 2 * * *", name="billing", container=container, **options)
         async def bill(occurrence: Occurrence, work: UnitOfWork):
             await self._bill(occurrence, work)
 
@@ -129,8 +125,8 @@ class Gym:
 
 
 @asynccontextmanager
-async def opened_gym(azurite, folder, members=MEMBERS, **faults):
-    gym = Gym(members)
+async def opened_gym(azurite, folder, members=MEMBERS, options=(), **faults):
+    gym = Gym(members, **dict(options))
     gym.faults = faults
     async with staged(gym.app, azurite, folder) as gym.stage:
         for member in members:

@@ -77,6 +77,21 @@ async def test_the_advice_to_retry_finishes_a_step(open_gym, fault, state, cause
         assert await gym.groups() == []
 
 
+@pytest.mark.parametrize(
+    ("options", "is_replaced"),
+    [({"catch_up": False, "effects": []}, True), ({"catch_up": False}, False), ({"effects": []}, False)],
+)
+async def test_status_lists_a_failed_time_and_says_whether_the_next_replaces_it(open_gym, options, is_replaced):
+    async with open_gym(options={"for_each": None, **options}) as gym:
+        gym.faults[""] = "bug"
+        first = await gym.next_day()
+        [group] = await gym.groups()
+        assert ("replaces it" in group["description"]) == is_replaced
+
+        second = await gym.next_day()
+        assert await gym.listed() == [("", timers.time_text(second if is_replaced else first))]
+
+
 async def test_a_declined_charge_is_made_again_by_the_advice_to_retry(open_gym):
     async with open_gym(ann="declined", cy="declined") as gym:
         await gym.next_day()
