@@ -1,4 +1,4 @@
-"""Tests that with `catch_up=False`, the latest due time takes effect once or is listed, and earlier ones are skipped."""
+"""Tests that with `catch_up=False`, the latest due time takes effect once or is listed, and no earlier one starts."""
 
 import json
 from datetime import timedelta
