@@ -170,6 +170,16 @@ async def test_a_firing_adds_one_read_and_two_writes_of_the_record():
     assert gym.requests == {"read": 1 + 1, "commit": 1 + 2}  # The handler reads one document.
 
 
+@pytest.mark.parametrize(("catch_up", "marker_reads"), [(False, 1), (True, 0)])
+@virtual_time
+async def test_only_a_poll_looks_up_the_time_that_creates_its_record(catch_up, marker_reads):
+    gym = Gym(**POLL | {"catch_up": catch_up})
+
+    await gym.fire(FEB)
+
+    assert gym.requests["read"] == 2 + marker_reads
+
+
 @virtual_time
 async def test_a_restore_neither_holds_a_poll_nor_reports_it_as_held():
     gym = await opened(**POLL)
