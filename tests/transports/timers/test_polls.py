@@ -108,7 +108,7 @@ async def test_only_the_latest_time_runs_after_an_outage(first_resumed):
 
 @virtual_time
 async def test_a_repeated_firing_does_not_bring_back_a_time_that_was_replaced():
-    gym = await opened(**POLL)
+    gym = await opened(retention=100 * DAY, **POLL)
     gym.before_charge = failing(KeyError, "")
     await gym.fire(FEB)
     gym.before_charge = failing(KeyError)
@@ -116,6 +116,17 @@ async def test_a_repeated_firing_does_not_bring_back_a_time_that_was_replaced():
     await gym.fire(FEB, past_due=True, now=at(3, 10))
 
     assert await gym.billed() == [MAR]
+
+
+@pytest.mark.parametrize(("catch_up", "expected"), [(False, [APR]), (True, [APR, FEB])])
+@virtual_time
+async def test_a_time_before_the_timers_first_runs_late_only_with_catch_up(catch_up, expected):
+    gym = Gym(**POLL | {"catch_up": catch_up})
+    await gym.fire(APR)
+
+    await gym.fire(FEB, past_due=True, now=APR + MINUTE)
+
+    assert await gym.billed() == expected
 
 
 async def crashed_in_february(**options):
