@@ -67,8 +67,8 @@ async def provider():
 def folder(tmp_path, provider):
     with running(tmp_path, app_for(provider), "info") as (folder, dev):
         dev.until("Ready")
-        order = {"id": "order", "customer": "ann", "cents": 500}
-        seeded = run_in(folder, "documents", "put", "orders", "o1", stdin=json.dumps(order))
+        order = {"id": "order", "orderId": "o1", "customer": "ann", "cents": 500}
+        seeded = run_in(folder, "documents", "put", "orders", stdin=json.dumps(order))
         assert seeded.code == 0, seeded
         yield folder
 
