@@ -108,6 +108,11 @@ OTHER_MOVES = {
     ),
     "onto a new queue": (SEPARATE, [on("all", **PAID, renamed_from="payments"), on("all", **REFUNDED)], "refunds"),
     "a split": ([on("payments", **PAID), on("payments", **REFUNDED)], SEPARATE, "payments"),
+    "a split that drops the moved handler's subject": (
+        [on("payments", **PAID), on("payments", **REFUNDED)],
+        [on("payments", **PAID), on("refunds")],
+        "payments",
+    ),
 }
 
 
@@ -156,6 +161,8 @@ HARMLESS = {
     "a rename onto the queue of a removed type": (SEPARATE, [on("payments", **REFUNDED, renamed_from="refunds")]),
     "the only type loses its subject": ([on("payments", **PAID)], [on("payments")]),
     "the only handler ignores the other type": (TOGETHER, [on("payments", ignore=["Refunded"])]),
+    "the last step of a split": ([*TOGETHER, on("refunds")], [on("payments", **PAID), on("refunds")]),
+    "a removal beside a new consumer of another type": (TOGETHER, [on("payments", **PAID), on("fees", subject="Fee")]),
     "a removal": (SEPARATE, SEPARATE[:1]),
     "a removal beside a new type": ([on("payments", **PAID), on("fees")], [on("payments", subject=["Paid", "Lost"])]),
     "a type on both sources": (SEPARATE, [*SEPARATE, on("payments", **REFUNDED)]),

@@ -199,7 +199,9 @@ def _moves(
         if name in (old_name, consumer.name) or other.get("trigger") != now.get("trigger"):
             continue
 
-        moved = [kind for kind in new_types if _has_handed_over(kind, other, current.get(name), consumer)]
+        # A new consumer without `subject=` takes whichever type the other has given up.
+        types = new_types if old_name or consumer.subjects else _listed(other, TYPES)
+        moved = [kind for kind in types if _has_handed_over(kind, other, current.get(name), consumer)]
         if name not in current and _read_same_source(name, other, consumer, before) and _share_a_type(other, now):
             yield KeyChange(consumer.function_name, "consumer", name, consumer.name, _MOVE_BACK)
         elif moved:
