@@ -83,6 +83,16 @@ async def test_a_correct_call_in_a_faulty_gather_is_not_made_and_nothing_is_comm
     assert await bank.harness.documents("accounts") == []
 
 
+async def test_the_key_does_not_replace_a_value_that_a_lambda_has_bound(bank):
+    async def handler(message: dict, work):
+        for payee in message["payees"]:
+            await work.effect("pay", lambda payee=payee: bank.transfer(payee, ""), key=payee, request=payee)
+
+    with pytest.raises(TypeError, match="lambda key, payee=payee"):
+        await bank.run(handler)
+    assert bank.paid == []
+
+
 @pytest.mark.parametrize("is_deleted", [False, True])
 async def test_a_change_after_another_effect_has_started_is_found(bank, is_deleted):
     async def handler(message: dict, work):
@@ -180,6 +190,14 @@ def correct_handlers(transfer):
         ]
         token = object()
         await asyncio.gather(*calls)
+
+    async def has_an_optional_key(message: dict, work):
+        async def pay_ann(key="none"):
+            await transfer("ann", key)
+
+        await work.effect("pay", pay_ann, key="ann", request=None)
+        for payee in message["payees"][1:]:
+            await work.effect("pay", lambda key=None: transfer(payee, key), key=payee, request=payee)
 
     async def drops_a_call(message: dict, work):
         payee = "nobody"
