@@ -32,9 +32,10 @@ _WITHOUT_BODY = (
 @risk_option
 @operator_command
 async def export(operator: Operator, consumer: str, file: Path, since: datetime) -> ExitCode:
-    """After a restore, write the messages that the app has published for CONSUMER to a new FILE, for `replay`.
+    """Write the messages that the app has published for CONSUMER to a new FILE, for a restore or a back-fill.
 
-    The file has the sent and the unsent messages in order, but none that is parked or not yet due. Nothing is changed.
+    The file, which `replay` reads, has the sent and the unsent messages in order, but none that is parked or not yet
+    due. Nothing is changed.
 
     Exit code 1 if a message's body was not kept. Each such message is named, and its entry has no body.
     """
