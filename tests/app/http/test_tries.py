@@ -7,13 +7,15 @@ from functools import partial
 
 import pytest
 
-from shared import Done, Effect, NotPerformed, Refused, TransientFailure, UnitOfWork
+from shared import Done, Effect, NotPerformed, Refused, Superseded, TransientFailure, UnitOfWork
 from shared.app import IdempotentApp
 from shared.idempotency import Ignore
 from shared.idempotency.effects.declaration import idempotency_key
 from shared.idempotency.effects.reconciliation import reconcile
 from shared.idempotency.effects.resolution import close_claim, resolve_effect
-from shared.idempotency.markers.marker import MARKER_PREFIX
+from shared.idempotency.effects.stored_claims import StoredClaim
+from shared.idempotency.markers.cache import CompletedMarkers
+from shared.idempotency.markers.marker import MARKER_PREFIX, Marker
 from shared.idempotency.storage.store import Replace
 from shared.testing import Harness, Request
 from shared.testing.fakes.calls import CallKind
@@ -32,19 +34,24 @@ class Shop:
         self.is_silent = True
         app = IdempotentApp(database="shop")
         effect = Effect(name="charge", look_up=self.look_up if has_look_up else None, deadline=timedelta(seconds=15))
-        options = {"identity": "order", "partition": "order", "effects": [effect]} | options
+        effects = [effect, Effect(name="quote", repeatable=True)]
+        options = {"identity": "order", "partition": "order", "effects": effects} | options
         getattr(app, route)("pay", container=app.container("orders", partition_key="/order"), **options)(self.handler())
         self.harness = Harness(app, real_effects=True)
         self.store = self.harness._sandbox.stores["orders"].memory
 
     def handler(self):
         async def pay(payment: dict, work: UnitOfWork) -> str:
+            if "quote" in payment:
+                await work.effect("quote", partial(self.charge, payment["quote"]), request=payment["quote"])
             for number, card in enumerate(payment["cards"]):
                 try:
                     await work.effect("charge", partial(self.charge, card), key=number, request=card)
                 except Refused as decline:
                     if "answer" in payment:
                         raise Refused(payment["answer"], status=403) from decline
+                    if "is_stale" in payment:
+                        raise Superseded("The order has changed.") from decline
                     raise
             if "answer" in payment:
                 raise Refused(payment["answer"], status=403)
@@ -94,11 +101,14 @@ class Shop:
         self.is_silent = False
         self.harness._sandbox.run(reconcile(self.store, [self.consumer])).result()
 
+    async def edit_marker(self, edit):
+        document = self.document
+        edit(document.body["marker"])
+        await self.store.commit("o1", [Replace(document.id, document.body, document.etag)])
+
     async def rewrite_as_0_16(self):
         """That release keeps only the fields that it knows."""
-        document = self.document
-        known = {name: value for name, value in document.body["marker"].items() if name not in NEW_FIELDS}
-        await self.store.commit("o1", [Replace(document.id, {**document.body, "marker": known}, document.etag)])
+        await self.edit_marker(lambda marker: [marker.pop(name, None) for name in NEW_FIELDS])
 
 
 async def test_another_card_follows_a_decline_with_a_key_of_its_own():
@@ -113,6 +123,18 @@ async def test_another_card_follows_a_call_that_was_not_performed():
 
     assert [await shop.pay("k1", "unreachable"), await shop.pay("k2", "visa")] == [503, 200]
     assert await shop.pay("k1", "unreachable") == "already-exists"
+
+
+async def test_another_card_follows_a_repeatable_call():
+    shop = Shop()
+
+    assert [await shop.pay("k1", "unreachable", quote="fee"), await shop.pay("k2", "visa")] == [503, 200]
+
+
+async def test_another_card_follows_a_decline_that_the_handler_took_for_stale():
+    shop = Shop()
+
+    assert [await shop.pay("k1", "empty", is_stale=True), await shop.pay("k2", "visa")] == ["superseded", 200]
 
 
 @pytest.mark.parametrize("later", [[], ["empty too"], ["empty too", "visa"]], ids=["at once", "overtaken", "paid"])
@@ -192,9 +214,7 @@ async def test_another_card_waits_for_a_running_call():
 async def test_another_card_waits_for_a_worker_that_holds_the_claim_without_a_call():
     shop = Shop()
     await shop.pay("k1", "unreachable")
-    document = shop.document
-    document.body["marker"]["claim"]["released"] = False
-    await shop.store.commit("o1", [Replace(document.id, document.body, document.etag)])
+    await shop.edit_marker(lambda marker: marker["claim"].update(released=False))
 
     assert await shop.pay("k2", "amex") == "busy"
 
@@ -225,7 +245,33 @@ async def test_an_operator_is_told_the_key_that_a_later_try_has_sent():
     await shop.pay("k1", "empty")
     await shop.pay("k2", "lost response")
 
+    stored = StoredClaim.of("o1", shop.document)
+    assert shop.calls[-1][1] in stored.claim.refusal.description
+    assert [step.idempotency_key for step in stored.steps] == [shop.calls[-1][1]]
+
+
+async def test_the_next_call_in_doubt_of_a_later_try_is_named_by_its_own_key():
+    shop = Shop(has_look_up=False)
+    await shop.pay("k1", "empty")
+    await shop.pay("k2", "lost response")
+    await shop.edit_marker(lambda marker: marker["effects"].update(other=marker["effects"]["charge[0]"]))
+
+    await resolve_effect(shop.consumer, "o1", shop.document.id, "other", None)
+
     assert shop.calls[-1][1] in shop.document.body["marker"]["claim"]["refusal"]["description"]
+
+
+@pytest.mark.parametrize(
+    ("fields", "status"),
+    [({"key": "0" * 40}, 422), ({"fingerprint": "json.v99:" + "0" * 64}, 503)],
+    ids=["another key", "an unknown fingerprint"],
+)
+async def test_no_request_follows_a_claim_that_it_cannot_judge(fields, status):
+    shop = Shop()
+    await shop.pay("k1", "empty")
+    await shop.edit_marker(lambda marker: marker.update(fields))
+
+    assert await shop.pay("k2", "visa") == status
 
 
 async def test_another_card_follows_once_an_operator_has_found_no_call():
@@ -315,6 +361,19 @@ async def test_the_stored_key_gives_release_0_16_the_idempotency_keys_of_each_tr
     await shop.pay("last", "visa")
     assert shop.document.body["marker"]["key"] == digest
     assert shop.document.body["marker"]["predecessors"] == 3
+    assert "request" not in shop.document.body["marker"]
+
+
+async def test_the_cache_counts_the_size_of_the_declines():
+    shop = Shop()
+    await shop.pay("k1", "empty " + "x" * 1_500)
+    await shop.pay("k2", "visa")
+    marker = Marker.from_json(shop.document.body["marker"])
+    cache = CompletedMarkers(10, timedelta(days=1), max_bytes=2_000)
+
+    cache.remember("o1", marker)
+
+    assert cache.recall("o1", marker.key, marker.processed_at) is None
 
 
 async def test_a_later_try_goes_on_after_release_0_16_has_rewritten_its_claim():
