@@ -188,6 +188,7 @@ async def test_a_second_tap_continues_a_call_that_is_in_doubt():
 
     assert await shop.pay("k2", "lost response") == 200
     assert len(shop.calls) == 1
+    assert "request" not in shop.document.body["marker"]
 
 
 @pytest.mark.parametrize(("cards", "answer"), [(["visa"], "already-exists"), ([], 422)], ids=["calls", "no calls"])
@@ -361,7 +362,6 @@ async def test_the_stored_key_gives_release_0_16_the_idempotency_keys_of_each_tr
     await shop.pay("last", "visa")
     assert shop.document.body["marker"]["key"] == digest
     assert shop.document.body["marker"]["predecessors"] == 3
-    assert "request" not in shop.document.body["marker"]
 
 
 async def test_the_cache_counts_the_size_of_the_declines():
