@@ -46,9 +46,9 @@ async def place(message: dict, work):
     work.upsert({{"id": "placed"}})
 
 @app.route("loaded/{{name}}")
-def loaded(req: func.HttpRequest) -> str:
+def loaded(req: func.HttpRequest) -> func.HttpResponse:
     values = {{"version": VERSION, "topology": LOADED_TOPOLOGY, "colour": os.environ.get("Colour", "")}}
-    return values[req.route_params["name"]]
+    return func.HttpResponse(values[req.route_params["name"]])
 
 @app.timer_trigger("timer", "0 0 0 1 1 *")
 def yearly(timer: func.TimerRequest) -> None:

@@ -74,7 +74,7 @@ def folder(tmp_path, provider):
 
 
 async def test_an_order_is_charged_once_although_its_worker_is_killed(folder, provider):
-    url = read_object(folder / DEV_SETTINGS)["AppUrl"] + "/api/orders/o1/payment"
+    url = read_object(folder / DEV_SETTINGS)["appurl"] + "/api/orders/o1/payment"
     deadline = time.monotonic() + TIMEOUT_SECONDS
 
     async def send(card, key):

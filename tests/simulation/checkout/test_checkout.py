@@ -33,7 +33,7 @@ async def test_the_first_orders_are_paid_once():
 
 @pytest.mark.parametrize("provider", PROVIDERS)
 async def test_an_order_is_charged_at_most_once(provider):
-    reached, violations = await search(provider, range(50))
+    reached, violations = await search(provider, range(100))
 
     assert not violations
     assert reached >= EVERYTHING
@@ -69,7 +69,7 @@ PLANTED = {
 async def test_a_planted_bug_is_found(monkeypatch, violation):
     monkeypatch.setattr(*PLANTED[violation])
 
-    for seed in range(50):
+    for seed in range(100):
         _, violations = await search("keys and look-up", [seed])
         if violation in violations:
             return
