@@ -15,8 +15,26 @@ from tests.support.counter import delivery
 from .broker import limits
 
 WAIT, RELEASE, ABANDON, REJECT, PROBE = Action.WAIT, Action.RELEASE, Action.ABANDON, Action.REJECT, Action.PROBE
-BUG = Situation(unexpected=True, budget_spent=False)
-TRANSIENT = Situation(unexpected=False, budget_spent=False)
+BUG = Situation(
+    unexpected=True,
+    budget_spent=False,
+    waited=0,
+    is_strict_version=False,
+    invocations=1,
+    failures=1,
+    repeats=0,
+    blamed=False,
+    may_probe=False,
+    may_reject_unblamed=False,
+    rejected_before=False,
+    known_fault=False,
+    provider_down=False,
+    busy_queue=None,
+    deliveries=1,
+    age=0,
+    others_succeed=False,
+)
+TRANSIENT = replace(BUG, unexpected=False)
 SPENT = {"budget_spent": True}
 TRIED = SPENT | {"invocations": 3}
 KNOWN = {"known_fault": True, "failures": 2}
