@@ -57,6 +57,17 @@ def run_job(message: func.QueueMessage) -> None:
     pass
 """
 
+PLAIN_APP = """
+import azure.functions as func
+
+app = func.FunctionApp()
+
+
+@app.service_bus_queue_trigger("message", "ServiceBusConnection", "mails")
+def send_mail(message: func.ServiceBusMessage) -> None:
+    pass
+"""
+
 
 def test_scheduled_messages_are_delivered_on_request(tmp_path):
     with running(tmp_path, APP, "info") as (folder, dev):
@@ -109,6 +120,14 @@ def test_scheduled_messages_are_delivered_on_request(tmp_path):
         assert "The outbox may still have" in command("send news --scheduled --wait 1", exit_code=1)
         refuse_sends(None)
         assert "Delivered news-31." in command("send news --scheduled --wait 300")
+
+
+def test_an_app_with_only_plain_functions_gets_no_note_about_an_outbox(tmp_path):
+    with running(tmp_path, PLAIN_APP, "info") as (folder, dev):
+        dev.until("Ready")
+        ran = run_in(folder, "send", "mails", "--scheduled", "--json")
+
+    assert json.loads(ran.out)["notes"] == ["mails has no scheduled message."]
 
 
 @pytest.mark.parametrize("option", ["--id m", "--times 2", "--session s", "--bypass-detection", "--why test"])

@@ -57,6 +57,12 @@ def test_an_invalid_line_gets_a_reason_and_later_lines_are_still_read(line: str,
     assert right.deliveries
 
 
+@pytest.mark.parametrize("line", ['[{"body": 2}]', "{"])
+def test_only_the_first_line_decides_the_layout(line: str) -> None:
+    records = read('{"body": 1}', line, '{"body": 3}')
+    assert [bool(record.unreadable) for record in records] == [False, True, False]
+
+
 MESSAGES = [{"messageId": f"é{number}", "body": "ü\u2028" * 20_000} for number in range(3)]
 LAYOUTS = {
     "lines": ("\n\n".join(json.dumps(each, ensure_ascii=False) for each in MESSAGES), [1, 3, 5]),
