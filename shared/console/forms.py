@@ -21,6 +21,7 @@ if TYPE_CHECKING:
 
 MAX_BODY = 2**20
 """The largest body, in bytes, that a page shows in full and allows to be edited."""
+TOO_LARGE = f"The file is larger than {MAX_BODY // 2**20} MiB. Pass it to `resubmit --body` instead."
 _FILTERS = {
     "consumer": "consumer",
     "reason": "reason",
@@ -59,7 +60,7 @@ def _content_of(chosen: web.FileField) -> bytes:
     chosen.file.seek(0)
     content = chosen.file.read(MAX_BODY + 1)
     if len(content) > MAX_BODY:
-        raise InvalidRequest(f"The file is larger than {MAX_BODY // 2**20} MiB. Pass it to `resubmit --body` instead.")
+        raise InvalidRequest(TOO_LARGE)
     return content
 
 

@@ -17,6 +17,10 @@ type Shown = Mapping[str, str]
 """The version of each item that was shown, by its place."""
 
 
+class Outdated(InvalidRequest):
+    """The change would differ from the one that was shown, so the operator must see it again."""
+
+
 class Versioned(Protocol):
     @property
     def name(self) -> str: ...
@@ -46,7 +50,7 @@ def is_as_shown(item: Versioned, shown: Shown | None) -> bool:
 
 
 def require_as_shown(items: Iterable[Versioned], shown: Shown | None) -> None:
-    """Raise `InvalidRequest` if one of the items has changed, or was not shown at all."""
+    """Raise `Outdated` if one of the items has changed, or was not shown at all."""
     for item in items:
         if not is_as_shown(item, shown):
-            raise InvalidRequest(CHANGED, advice="Look at it again.", name=item.name)
+            raise Outdated(CHANGED, name=item.name)
