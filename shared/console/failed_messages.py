@@ -1,6 +1,6 @@
 """Defines the console's actions for `resubmit` and `discard`."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from dataclasses import replace
 
 from ..operations.audit.trail import Audit
@@ -8,15 +8,12 @@ from ..operations.environment.app_code import AppCode
 from ..operations.environment.services import Services
 from ..operations.errors import Gaps, InvalidRequest, ServiceUnavailable
 from ..operations.failed_messages.discard import Discard
-from ..operations.failed_messages.edits import Edit
 from ..operations.failed_messages.grouping import Cause
 from ..operations.failed_messages.model import FailedMessage, FailedMessages, Selection
-from ..operations.failed_messages.poison_messages import PoisonMessages
-from ..operations.failed_messages.poison_repair import PoisonRepair
+from ..operations.failed_messages.repair import Repair
 from ..operations.failed_messages.resubmission import Resubmission
-from ..operations.failed_messages.results import Disposition, Report, Result, not_reached, remarks_on
-from ..operations.failed_messages.second_try import finished_earlier
-from ..operations.failed_messages.selection import as_shown, find_selected, require_one_partition
+from ..operations.failed_messages.results import Disposition, Result, not_reached, remarks_on
+from ..operations.failed_messages.selection import find_selected, require_one_partition
 from ..operations.shown import versions_of
 from ..operations.status.report import source_for
 from .forms import choices_of, edit_of, filters_of, selection_of
@@ -46,28 +43,28 @@ def messages_plan(services: Services, preview: Preview, max_rows: int) -> Plan:
 
     async def run(audit: Audit | None, results: Results) -> None:
         source = source_for(services, preview.section, selection)
-        is_poison_queue = isinstance(source, PoisonMessages)
-        messages = await source.find(selection, Gaps() if is_poison_queue else None)
+        repair = Repair(_work(services, source, preview, audit, results), selection, Gaps(), results.shown)
+        messages = await repair.select()
         results.seen |= versions_of(messages)
 
         by_name = {message.name: message for message in messages}
         reported: list[Result] = []
 
         def report(result: Result) -> None:
+            if result.outcome is Disposition.FINISHED:
+                result = replace(result, remarks=())  # A new warning would ask for another confirmation.
             reported.append(result)
             results.rows.append(_row(result, by_name.get(result.name), dry_run=audit is None))
 
         try:
-            if isinstance(source, PoisonMessages):
-                await _change_poisoned(source, preview, audit, results, report)
-            else:
-                await _change(_work(services, source, preview, audit, results), preview, messages, results, report)
+            await repair.run(report)
         except (InvalidRequest, ServiceUnavailable):
             left = by_name.keys() - {result.name for result in reported}
             if audit and reported and left:
                 results.gaps.note(not_reached(len(left)))
             raise
         finally:
+            results.gaps.warnings += repair.gaps.notes
             if len(results.rows) > max_rows or (discards and audit is None):
                 results.gaps.warnings += remarks_on(reported)
             AppCode.current().report(results.gaps)
@@ -100,40 +97,6 @@ def _work(
         gaps=results.gaps,
         risks=results.risks,
     )
-
-
-async def _change(
-    work: Discard | Resubmission, preview: Preview, messages: Sequence[FailedMessage], results: Results, report: Report
-) -> None:
-    missing = set(preview.names) - {message.name for message in messages}
-    for result in await finished_earlier(work, sorted(missing)):
-        report(replace(result, remarks=()))  # A new warning would ask for another confirmation.
-
-    unchanged = as_shown(messages, results.shown, report)
-    if unchanged:
-        await work.run(unchanged, report)
-
-
-async def _change_poisoned(
-    source: PoisonMessages, preview: Preview, audit: Audit | None, results: Results, report: Report
-) -> None:
-    """No version is compared, because a message that fails again returns under a new name."""
-    discards = preview.action == "discard"
-    gaps = Gaps()
-    repair = PoisonRepair(
-        source=source,
-        audit=audit,
-        selection=Selection(names=frozenset(preview.names)),
-        gaps=gaps,
-        discards=discards,
-        edit=Edit() if discards else edit_of(preview.form),
-        beyond_retention=not discards and "beyond" in preview.form,
-        risks=results.risks,
-    )
-    try:
-        await repair.run(report)
-    finally:
-        results.gaps.warnings += gaps.notes
 
 
 def _row(result: Result, message: FailedMessage | None, *, dry_run: bool) -> Row:

@@ -8,9 +8,11 @@ from ...idempotency import Reason
 from ..environment.app_code import AppCode
 from ..environment.services import Services
 from ..errors import InvalidRequest, ServiceUnavailable, gather
-from . import once_keys, once_queues, poison_queues
 from .model import OpenMessage
-from .once_keys import KeyState
+from .once import keys as once_keys
+from .once import poison_queues
+from .once import queues as once_queues
+from .once.keys import KeyState
 from .prediction import RETRY_BUDGET
 from .repeated_calls import markers_of, unsettled_calls
 

@@ -16,11 +16,12 @@ from ..errors import Gaps, InvalidRequest, ServiceUnavailable, choices
 from ..message_ids import require_one
 from ..shown import CHANGED, Shown, is_as_shown
 from ..text import with_arguments
-from . import once_queues, poison_queues
 from .dead_letters import DeadLetters
 from .grouping import EXACT, with_exact_cause
 from .model import FailedMessage, FailedMessages, NotFound, Selection, with_any_id
-from .poison_messages import PoisonMessages
+from .once import poison_queues
+from .once import queues as once_queues
+from .once.poison_messages import PoisonMessages, note_poison_queues
 from .results import Disposition, Report, Result
 
 _REASONS = (*map(str, Reason), "MaxDeliveryCountExceeded", "TTLExpiredException")
@@ -89,6 +90,24 @@ async def find_selected(
     if not partial:
         _report_missing(missing, gaps)
     return found
+
+
+async def find_listed(
+    services: Services, source: FailedMessages, selection: Selection, gaps: Gaps
+) -> tuple[Sequence[FailedMessage], int]:
+    """Return the messages for a list, and their number, which includes those that a poison queue does not show."""
+    found = await find_selected(services, source, selection, gaps, partial=True)
+    if isinstance(source, DeadLetters) and not (selection.consumer or selection.names):
+        await note_poison_queues(services, gaps)
+
+    if isinstance(source, PoisonMessages) and selection == Selection(consumer=selection.consumer):
+        return found, source.count
+    return found, len(found)
+
+
+def listing_options(source: FailedMessages) -> Sequence[str]:
+    """Return the options that `list` needs to show this source's messages."""
+    return ("--consumer", source.queue.name) if isinstance(source, PoisonMessages) else ()
 
 
 async def with_partitions(

@@ -225,7 +225,7 @@ async def test_the_purge_keeps_the_message_and_the_original_of_a_stopped_key(sho
 
 
 async def test_every_stopped_key_is_listed_however_many_there_are(shop, monkeypatch):
-    monkeypatch.setattr("shared.operations.failed_messages.once_keys._READS_AT_ONCE", 2)
+    monkeypatch.setattr("shared.operations.failed_messages.once.keys._READS_AT_ONCE", 2)
     monkeypatch.setattr("shared.operations.status.report.MAX_EXAMINED", 2)
     for id in "abc":
         await shop.deliver("pay", id=id, crash=True)

@@ -326,7 +326,7 @@ async def test_copies_that_keep_their_keys_are_sent_while_the_keys_cannot_be_rea
         await sales.send({"sale": number, "cents": 500}, f"m-{number}")
 
     outage = ServiceUnavailable("The store is down.")
-    with patch("shared.operations.failed_messages.once_keys.marker_of", side_effect=outage) as read:
+    with patch("shared.operations.failed_messages.once.keys.marker_of", side_effect=outage) as read:
         report = await hotel.cli.json("dead-letters", "resubmit", "--all", *WHY)
     assert ["cannot be read" in result["detail"] for result in report["results"]] == [True, True]
     assert read.call_count == 1

@@ -24,10 +24,10 @@ from shared.operations.audit.trail import Audit, find_actions
 from shared.operations.environment.services import Services
 from shared.operations.environment.target import Target
 from shared.operations.errors import InvalidRequest, ServiceUnavailable
-from shared.operations.failed_messages import poison_queues, poison_receiver
 from shared.operations.failed_messages.model import Selection
-from shared.operations.failed_messages.poison_messages import PoisonMessages
-from shared.operations.failed_messages.poison_repair import PoisonRepair
+from shared.operations.failed_messages.once import poison_queues, poison_receiver
+from shared.operations.failed_messages.once.poison_messages import PoisonMessages
+from shared.operations.failed_messages.once.poison_repair import PoisonRepair
 from shared.parking.storage_account import API_VERSION
 from tests.support.console import console_for
 from tests.support.terminal import WHY, Terminal, choices, with_reason

@@ -6,12 +6,12 @@ so corrected code helps only after the key has been freed.
 
 from contextlib import suppress
 
-from ...app import Service
-from ..commands import Command, freeing_key
-from ..environment.services import Services
-from ..errors import InvalidRequest, ServiceUnavailable
-from ..steps import Step
-from ..text import with_arguments
+from ....app import Service
+from ...commands import Command, freeing_key
+from ...environment.services import Services
+from ...errors import InvalidRequest, ServiceUnavailable
+from ...steps import Step
+from ...text import with_arguments
 
 _FREE = (
     "If the host refuses the output that was recorded for it, correct the code, free its key, and resubmit it. "

@@ -20,25 +20,26 @@ from uuid import UUID
 
 from azure.core.exceptions import ClientAuthenticationError
 
-from ...app import Service
-from ...app.once.resubmitted import original_id
-from ...idempotency import Delivery
-from ..commands import Action, Command, Options, Part, saving_body
-from ..environment.services import Services
-from ..environment.sources import Source
-from ..errors import InvalidRequest, ServiceUnavailable
-from ..risks import RiskKind
-from ..steps import CRASH_USES_DELIVERIES, IRREVERSIBLE, NO_LONGER_NEEDED, OTHER_READERS, Step
-from . import once_keys, once_queues
-from .age import doubt_about_failed
-from .causes import CONVERTS_BODY, advice_for_producer
-from .edits import Edit
-from .model import FailedMessage, OpenMessage
-from .once_keys import KeyState
-from .once_outputs import freeing, repeats_outputs, with_freeing
-from .once_resubmission import OTHER_KEY, UNKNOWN_KEY
-from .prediction import Advice, Prediction
-from .redelivery import Copy, copy_id
+from ....app import Service
+from ....app.once.resubmitted import original_id
+from ....idempotency import Delivery
+from ...commands import Action, Command, Options, Part, saving_body
+from ...environment.services import Services
+from ...environment.sources import Source
+from ...errors import InvalidRequest, ServiceUnavailable
+from ...risks import RiskKind
+from ...steps import CRASH_USES_DELIVERIES, IRREVERSIBLE, NO_LONGER_NEEDED, OTHER_READERS, Step
+from ..age import doubt_about_failed
+from ..causes import CONVERTS_BODY, advice_for_producer
+from ..edits import Edit
+from ..model import FailedMessage, OpenMessage
+from ..prediction import Advice, Prediction
+from ..redelivery import Copy, copy_id
+from . import keys as once_keys
+from . import queues as once_queues
+from .keys import KeyState
+from .outputs import freeing, repeats_outputs, with_freeing
+from .parked import OTHER_KEY, UNKNOWN_KEY
 
 _SUBSCRIPTION = "It cannot be resubmitted, because a copy would reach every subscription of the topic."
 _SEND_AGAIN = (

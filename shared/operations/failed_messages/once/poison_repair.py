@@ -19,21 +19,21 @@ from typing import Any
 
 from azure.storage.queue.aio import QueueClient
 
-from ...app import Service
-from ..audit.earlier_try import EarlierTry
-from ..audit.trail import DISCARDED, FAILED, RESUBMITTED, Audit, Subject, actions_since
-from ..environment.services import Services
-from ..environment.sources import connected
-from ..environment.storage_queues import queue_client, stored_text
-from ..errors import Gaps, InvalidRequest, even_if_cancelled, gather
-from ..risks import RiskKind, Risks
-from ..text import counted, first_names
-from .edits import Edit, diff
-from .model import Selection, snapshot
-from .open_calls import open_calls
+from ....app import Service
+from ...audit.earlier_try import EarlierTry
+from ...audit.trail import DISCARDED, FAILED, RESUBMITTED, Audit, Subject, actions_since
+from ...environment.services import Services
+from ...environment.sources import connected
+from ...environment.storage_queues import queue_client, stored_text
+from ...errors import Gaps, InvalidRequest, even_if_cancelled, gather
+from ...risks import RiskKind, Risks
+from ...text import counted, first_names
+from ..edits import Edit, diff
+from ..model import Selection, snapshot
+from ..open_calls import open_calls
+from ..results import MAY_HAVE_BEEN_SENT, Disposition, Report, Result
 from .poison_messages import HIDDEN, Poisoned, PoisonMessages
 from .poison_receiver import PoisonReceiver
-from .results import MAY_HAVE_BEEN_SENT, Disposition, Report, Result
 
 _NEVER_EXPIRES = -1
 _CLOCK_SKEW = timedelta(days=1)

@@ -13,10 +13,10 @@ from azure.core.exceptions import HttpResponseError, ResourceNotFoundError
 from azure.storage.queue import QueueMessage, StorageErrorCode
 from azure.storage.queue.aio import QueueClient
 
-from ...app import Service
-from ..environment.services import Services
-from ..errors import InvalidRequest, ServiceUnavailable, gather
-from ..times import LATEST
+from ....app import Service
+from ...environment.services import Services
+from ...errors import InvalidRequest, ServiceUnavailable, gather
+from ...times import LATEST
 from .poison_messages import PAGE
 
 _HIDDEN_SECONDS = 60

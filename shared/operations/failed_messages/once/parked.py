@@ -13,27 +13,28 @@ from functools import partial
 from pathlib import Path
 from uuid import uuid4
 
-from ...app import Service
-from ...app.once.messages import ID_PROPERTY, KEY_PROPERTY, SOURCE_PROPERTY
-from ...app.once.protected import Protected
-from ...app.once.resubmitted import COPY_OF
-from ...host_rules.app_settings import connection_name
-from ...host_rules.host_json import read_host_settings
-from ...idempotency import Delivery, Marker, Reason
-from ...idempotency.identity.origin import APP, SOURCE
-from ..commands import LIST_CALLS, Action, Command, Part, freeing_key
-from ..environment.services import Services
-from ..environment.sources import Kind, Source, connected
-from ..environment.storage_queues import queue_client, stored_text
-from ..errors import InvalidRequest, first_line
-from ..risks import RiskKind
-from ..steps import NO_LONGER_NEEDED, OTHER_READERS, OTHERS_GET_IT, Step
-from . import once_keys, once_queues
-from .age import Doubt, doubt_about_failed
-from .edits import Edit
-from .model import OpenMessage
-from .prediction import Advice, Prediction
-from .redelivery import Copy, redelivery_to_queue
+from ....app import Service
+from ....app.once.messages import ID_PROPERTY, KEY_PROPERTY, SOURCE_PROPERTY
+from ....app.once.protected import Protected
+from ....app.once.resubmitted import COPY_OF
+from ....host_rules.app_settings import connection_name
+from ....host_rules.host_json import read_host_settings
+from ....idempotency import Delivery, Marker, Reason
+from ....idempotency.identity.origin import APP, SOURCE
+from ...commands import LIST_CALLS, Action, Command, Part, freeing_key
+from ...environment.services import Services
+from ...environment.sources import Kind, Source, connected
+from ...environment.storage_queues import queue_client, stored_text
+from ...errors import InvalidRequest, first_line
+from ...risks import RiskKind
+from ...steps import NO_LONGER_NEEDED, OTHER_READERS, OTHERS_GET_IT, Step
+from ..age import Doubt, doubt_about_failed
+from ..edits import Edit
+from ..model import OpenMessage
+from ..prediction import Advice, Prediction
+from ..redelivery import Copy, redelivery_to_queue
+from . import keys as once_keys
+from . import queues as once_queues
 
 _SEND_BODY = Step(
     "It cannot be resubmitted, because it did not come from a queue. If it is still needed, save its body. Then do "
