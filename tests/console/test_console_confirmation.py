@@ -153,3 +153,16 @@ async def test_a_preview_begins_with_the_messages_that_will_change(hotel, consol
     assert (outcomes, "the first" in preview) == (["would be resubmitted"] * 3 + ["skipped"] * 3, False)
     await console.submit(preview, "Confirm", why="Fixed.")
     assert hotel.counts() == (3, 6)
+
+
+async def test_a_preview_shows_a_rare_cause_among_texts_that_all_differ(hotel, console):
+    for number, status in enumerate([410] * 26 + [503] * 4):
+        description = f"Gateway said {status} for parcel {9000 + number}"
+        await hotel.park(booking(f"room-{number}"), f"event-{number}", description=description)
+
+    preview = text_of(await console.submit(await console.get("/parked"), "Discard all"))
+    printed = (await hotel.cli("parked", "discard", "--all", "--dry-run")).out
+
+    for shown in (preview, printed):
+        causes = re.findall(rf"(\d+) {TIMES} Refused: Gateway said (\d+) for parcel #", shown)
+        assert causes == [("26", "410"), ("4", "503")]
