@@ -21,9 +21,11 @@ _HEADERS = {
 }
 _COOKIE = "console"
 _OPEN_LINK = (
-    "Open the link that `idempotent-consumers console` printed. It works once: for another browser, start it again."
+    "The console's link works once, and leads to a secret address. If this browser has used the link, return to the "
+    "console's tab, or open one of its pages from the browser's history. Otherwise open the link that the console "
+    "printed. If it has been used, stop the console and start it again."
 )
-_OPEN_DEV_LINK = "Open the console link that `idempotent-consumers dev` printed."
+_OPEN_DEV_LINK = "Open the console link that idempotent-consumers dev printed. It works until dev stops."
 
 
 def _secret() -> str:
@@ -54,7 +56,7 @@ class Auth:
 
     @web.middleware
     async def guard(self, request: web.Request, handler: Handler) -> web.StreamResponse:
-        """Middleware that rejects unauthenticated and cross-origin requests, and adds the security headers."""
+        """Middleware that rejects unauthenticated requests, and adds the security headers."""
         try:
             response = await self._authenticate(request, handler)
         except web.HTTPException as refusal:
@@ -78,6 +80,11 @@ class Auth:
         is_below_root = _same(request.path[: len(self.root) + 1], f"{self.root}/")
         if not (is_below_root and _same(request.cookies.get(_COOKIE), self._session)):
             raise web.HTTPForbidden(text=_OPEN_DEV_LINK if self.dev_port else _OPEN_LINK)
+        return await handler(request)
+
+    @web.middleware
+    async def guard_forms(self, request: web.Request, handler: Handler) -> web.StreamResponse:
+        """Middleware that rejects a form from any other page than this console's. Reading the form can fail."""
         if request.method not in (hdrs.METH_GET, hdrs.METH_HEAD):
             if request.headers.get(hdrs.ORIGIN) != f"http://{request.host}":
                 raise web.HTTPForbidden(text="Cross-origin request refused.")

@@ -31,7 +31,8 @@ def site(
 ) -> web.Application:
     """Build the console's web application. Every route requires authentication."""
     renderer = Renderer(auth, services.target, command_line, app_name)
-    application = web.Application(middlewares=[auth.guard, renderer.explained], client_max_size=_LARGEST_FORM)
+    middlewares = [auth.guard, renderer.explained, auth.guard_forms]
+    application = web.Application(middlewares=middlewares, client_max_size=_LARGEST_FORM)
     application[ROOT] = auth.root
     actions = Actions(services, renderer, previews)
     application.on_cleanup.append(actions.stop)

@@ -42,7 +42,7 @@ async def removed_consumers_messages(hotel):
 async def crashed_keys(hotel, monkeypatch, *ids):
     """Stop keys, and let the advice take them for old enough to release."""
     monkeypatch.setattr(
-        "shared.operations.failed_messages.once_release.Claims", lambda: SimpleNamespace(skew=timedelta())
+        "shared.operations.failed_messages.once.release.Claims", lambda: SimpleNamespace(skew=timedelta())
     )
     for id in ids:
         await crash_and_copy(hotel, app, wash, id)

@@ -44,6 +44,7 @@ async def timer(hotel):
 
 
 async def stopped_key(hotel):
+    app.get_functions()  # Only an indexed `once` function knows its trigger.
     await crash_and_copy(hotel, app, wash)
     return "washing"
 

@@ -22,6 +22,7 @@ class Console:
 
     def __init__(self, client, auth):
         self.client, self.auth = client, auth
+        self.expects_faults = False
 
     async def get(self, path, status=200):
         return await self._text(await self.client.get(self.auth.root + path), status)
@@ -31,6 +32,9 @@ class Console:
 
     async def post(self, path, status=200, **form):
         return await self._post(path, {"token": self.auth.form_token, **form}, status)
+
+    async def post_fields(self, path, pairs, status=200):
+        return await self._post(path, pairs, status)
 
     async def submit(self, page, words, status=200, *, at="", **entered):
         """Fill in the form of a button and press that, as a browser would. `at` is the path of the page."""
@@ -56,7 +60,12 @@ class Console:
 
     async def _text(self, response, status):
         text = await response.text()
-        assert (response.status, "Target: the test" in text) == (status, True), text
+        assert response.status in (status if isinstance(status, tuple) else [status]), text
+        return self.checked(text)
+
+    def checked(self, text):
+        assert "Target: the test" in text, text
+        assert self.expects_faults or "could not be shown" not in text, text
         assert not re.findall(f'(?:href|action)="(?!{self.auth.root}/|#)[^"]*"', text)
         return text.replace(self.auth.root, "")
 
