@@ -152,6 +152,8 @@ def test_dict_str_and_bytes_bodies_are_parsed_without_a_model(kind, parsed):
         (b'{"secret": {"a": 1},\n "secret": 2}', "two fields with the same name"),
         (b'{"secret": 1e999}', "a number is out of range"),
         (b'{"secret": 1', "line 1, column 13: Expecting ','"),
+        (b'{"secret": "cut', "line 1, column 12: Unterminated string."),
+        (b'{"secret": "a\nb"}', "line 1, column 14: Invalid control character."),
         (b"{}\n{}", "line 2, column 1: Extra data"),
         (b"", "To accept messages without a body"),
         (b'\0\0\0\0\x07{"secret": 1}', "decode it with parse="),
