@@ -62,6 +62,8 @@ class Gym:
         await work.effect("charge", charge, request={})
         if fault == "bug after the charge":
             raise KeyError("address")
+        if fault == "refused after the charge":
+            raise Refused("The member has no address.")
         if fault == "crash":
             self.stage.worker.is_dead = True
             await asyncio.Future()

@@ -1,0 +1,79 @@
+"""After a skip or a retry, the commands and the console say what will really happen to each step."""
+
+from functools import partial
+
+import pytest
+
+from shared.operations.stuck_work import timers
+from shared.transports.timers.record import State
+from tests.support.terminal import WHY, choices
+
+from ..endings.stage import MINUTE
+from .gym import opened_gym
+from .test_timer_changes import ACCEPT, command, events
+
+
+@pytest.fixture
+def open_gym(azurite, tmp_path):
+    return partial(opened_gym, azurite, tmp_path)
+
+
+async def test_the_refusal_of_a_skipped_step_is_not_lifted(open_gym):
+    async with open_gym(bob="declined") as gym:
+        skipped, kept = await gym.days(2)
+        await command(gym, "skip", "--time", skipped)
+
+        def lift(time):
+            return gym.cli("effects", "lift", f"{time.replace('Z', '+00:00')}/bob", *WHY)
+
+        refused = await lift(skipped)
+        assert (refused.code, "nothing runs it again" in " ".join(refused.err.split())) == (2, True)
+        assert (await lift(kept)).code == 0
+
+
+async def test_a_skipped_step_with_an_unaccounted_call_can_only_be_closed(open_gym):
+    async with open_gym(bob="refused after the charge") as gym:
+        [due] = await gym.days(1)
+        [listed] = (await gym.cli.json("effects", "list", code=1))["items"]
+        assert listed["next_step"]["arguments"][:2] == ["effects", "lift"]
+        await command(gym, "skip", "--time", due, *ACCEPT)
+
+        [group] = await gym.groups()
+        assert not any("lift" in choice["arguments"] for choice in choices(group["next_step"]))
+        await gym.follow(group, "close")
+        assert await gym.groups() == []
+
+
+async def test_the_history_does_not_call_a_skipped_step_failing(open_gym):
+    async with open_gym(ann="bug", bob="bug") as gym:
+        [due] = await gym.days(1)
+        await gym.stage.log.export()
+
+        await command(gym, "skip", "--time", due, "--partition", "bob")
+
+        assert len(await events(gym, f"{due}/ann", "failing")) == 1
+        assert await events(gym, f"{due}/bob", "failing") == []
+
+
+async def test_steps_that_are_queued_to_run_need_no_attention(open_gym):
+    async with open_gym(bob="declined") as gym:
+        await gym.days(2)
+        gym.faults.clear()
+
+        await command(gym, "retry")
+
+        assert await gym.groups() == []
+        [timer] = (await gym.cli.json("timers", "list"))["timers"]
+        assert timer["state"] == "2 waiting"
+
+
+async def test_the_completed_call_of_a_queued_step_stays_listed(open_gym):
+    async with open_gym(bob="bug after the charge") as gym:
+        await gym.days(1)
+        await gym.pass_time(5 * MINUTE)
+        progress = await timers.read(gym.services, "billing")
+        [step] = progress.steps()
+        progress.record.replace(step, step.but(state=State.WAITING))
+        await progress.save()
+
+        assert len((await gym.cli.json("effects", "list", code=1))["items"]) == 1
