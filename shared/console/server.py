@@ -1,5 +1,6 @@
 """Serves the console on a free port."""
 
+import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
@@ -12,6 +13,7 @@ from .actions import Actions
 from .auth import Auth
 from .dev_session import DevSession
 from .forms import MAX_BODY
+from .loaded_code import LoadedCode
 from .pages import Pages
 from .previews import Previews, SavedPreviews
 from .rendering import ROOT, CommandLine, Renderer
@@ -28,10 +30,14 @@ def site(
     command_line: CommandLine = shell_words,
     previews: Previews | None = None,
     app_name: str = "",
+    code: LoadedCode | None = None,
 ) -> web.Application:
-    """Build the console's web application. Every route requires authentication."""
+    """Build the console's web application. Every route requires authentication, and that `code` has not changed."""
     renderer = Renderer(auth, services.target, command_line, app_name)
     middlewares = [auth.guard, renderer.explained, auth.guard_forms]
+    if code:
+        middlewares.append(code.guard)
+
     application = web.Application(middlewares=middlewares, client_max_size=_LARGEST_FORM)
     application[ROOT] = auth.root
     actions = Actions(services, renderer, previews)
@@ -48,12 +54,13 @@ async def _style(request: web.Request) -> web.FileResponse:  # noqa: ARG001 - ai
 
 
 @asynccontextmanager
-async def serving(
-    services: Services, command_line: CommandLine = shell_words, app_name: str = ""
-) -> AsyncIterator[str]:
-    """Serve the console on a free loopback port, and yield its single-use sign-in URL."""
+async def serving(services: Services, folder: Path, command_line: CommandLine = shell_words) -> AsyncIterator[str]:
+    """Serve the console for the app in `folder` on a free loopback port, and yield its single-use sign-in URL."""
+    code = LoadedCode(folder)
+    await asyncio.to_thread(code.changed_files)
+
     auth = Auth()
-    async with _running(site(services, auth, command_line, app_name=app_name)) as port:
+    async with _running(site(services, auth, command_line, app_name=folder.name, code=code)) as port:
         yield f"http://{_LOOPBACK}:{port}/?token={auth.token}"
 
 

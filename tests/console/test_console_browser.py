@@ -27,7 +27,7 @@ IN_DOUBT = booking("12", fault="Uncertain")
 
 @pytest.fixture
 async def page(hotel, tmp_path):
-    async with serving(hotel.services) as url, browser(tmp_path / "profile") as tab:
+    async with serving(hotel.services, tmp_path) as url, browser(tmp_path / "profile") as tab:
         await tab.emulates(1280)
         await tab.goes_to(url)
         await tab.shows("Throughput")

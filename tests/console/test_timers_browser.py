@@ -23,7 +23,7 @@ def open_page(azurite, tmp_path):
     async def opened(*members, **faults):
         async with (
             opened_gym(azurite, tmp_path, *members, **faults) as gym,
-            serving(gym.services) as url,
+            serving(gym.services, tmp_path) as url,
             browser(tmp_path / "profile") as page,
         ):
             await page.emulates(1280)

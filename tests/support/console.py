@@ -75,9 +75,9 @@ def value_of(field, page):
 
 
 @asynccontextmanager
-async def console_for(services):
+async def console_for(services, **options):
     auth = Auth()
-    async with TestClient(TestServer(site(services, auth))) as client:
+    async with TestClient(TestServer(site(services, auth, **options))) as client:
         await client.get("/", params={"token": auth.token})
         yield Console(client, auth)
 
