@@ -57,6 +57,16 @@ def declared_container(services: Services, name: str) -> str:
     raise InvalidRequest(f"The app has no container or table {name!r} for documents. {valid}")
 
 
+def document_in(services: Services, name: str) -> tuple[str, str, str]:
+    """Split `CONTAINER/PARTITION/ID`, the name that a document has in the audit trail. No id has a slash.
+
+    Any other name is returned as the id, with an empty container and partition.
+    """
+    container, _, rest = name.partition("/")
+    partition, _, id = rest.rpartition("/")
+    return (container, partition, id) if partition and container in services.runtime.stores else ("", "", name)
+
+
 def key_of(services: Services, container: str) -> PartitionKey:
     return PartitionKey.parse(services.runtime.stores[container].partition_property)
 

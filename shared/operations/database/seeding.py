@@ -118,7 +118,7 @@ async def _write_all(
 def _subject(container: str, prepared: _Prepared) -> Subject:
     partition, id = prepared.partition, prepared.document["id"]
     original = {"document": prepared.replaces} if prepared.replaces else None
-    return Subject(f"{container}/{partition}/{id}", None, {partition}, original, [partition])
+    return Subject(f"{container}/{partition}/{id}", None, {partition, id}, original, [partition])
 
 
 def _parse(content: bytes, name: str) -> Sequence[Any]:

@@ -12,6 +12,7 @@ from shared.operations.environment import cosmos_queries
 from shared.operations.failed_messages.identification import deliveries_when_sent
 from shared.stores.cosmos_paging import Query
 from tests.support.console import console  # noqa: F401
+from tests.support.forms import Page
 
 APP = "tests.operations.orders_app:app"
 TOO_LONG_TO_KEEP = "x" * MAX_KEPT_LENGTH
@@ -258,3 +259,72 @@ async def test_a_receiver_with_an_identity_and_a_slow_clock_follows_the_publishe
     marker = document.body["marker"] | {"processedAt": (datetime.now(UTC) - timedelta(minutes=1)).isoformat()}
     await store.commit("ann", [Replace(stored.id, {**document.body, "marker": marker}, document.etag)])
     assert processed(await explained(hotel)) == [("shipping", "north"), ("fee-1", "ann")]
+
+
+async def test_the_history_links_to_the_document_and_that_to_its_own_history(hotel, console):  # noqa: F811
+    await hotel.deliver(body(shop="north/east"), "placing", "steps")
+    await hotel.deliver(body(order="order-2", shop="north/east"), "neighbour", "steps")
+    await hotel.deliver(body(shop="south"), "other-tenant", "steps")
+
+    found = await console.get("/history?id=order-1")
+    [link] = [link for link in Page(found).links if link.startswith("/documents/one") and "east" in link]
+    own = await console.follow(await console.get(link), "Message history")
+
+    assert [f"message {id}" in own for id in ("placing", "neighbour", "other-tenant")] == [True, False, False]
+
+
+@pytest.mark.parametrize(("queue", "container"), [("steps", "shops"), ("picks", "stock")])
+async def test_a_full_name_finds_a_document_whose_id_many_partitions_have(hotel, queue, container):
+    for number in range(12):
+        await hotel.deliver(body(shop=f"shop-{number}"), f"placing-{number}", queue)
+    assert processed(await explained(hotel, f"{container}/shop-11/order-1")) == [("placing-11", "shop-11")]
+
+
+async def test_a_full_name_selects_its_container_and_a_document_that_is_named_after_its_partition(hotel):
+    await hotel.deliver(body(order="north"), "placing", "steps")
+    await hotel.deliver(body(order="north"), "picking", "picks")
+    await hotel.deliver(body(), "neighbour", "steps")
+    assert processed(await explained(hotel, "shops/north/north")) == [("placing", "north")]
+
+
+@pytest.mark.parametrize("name", ["shops/order-1", "elsewhere/north/order-1"])
+async def test_another_name_with_slashes_is_no_document(hotel, name):
+    await hotel.deliver(body(), "placing", "steps")
+    assert (await explained(hotel, name, code=1))["events"] == []
+
+
+async def test_a_full_name_finds_only_the_failed_messages_of_its_partition(hotel):
+    await hotel.deliver(body(), "placing", "steps")
+    messages = [ServiceBusMessage(body(shop=shop), message_id=f"failed-{shop}") for shop in ("north", "south")]
+    await hotel.dead_letter(*messages, queue="steps")
+
+    events = (await explained(hotel, "shops/north/order-1"))["events"]
+
+    assert [event["message_id"] for event in events if event["failed"]] == ["failed-north"]
+
+
+@pytest.mark.parametrize("path", ["/history?id=order-1", "/history?id=shops/north/order-1", "/audit?id=order-1"])
+async def test_a_save_in_the_editor_is_found_by_the_documents_id(hotel, console, path):  # noqa: F811
+    for order in ("order-1", "order-2"):
+        await hotel.deliver(body(order=order), order + "-placing", "steps")
+        await console.submit(await console.get(f"/documents/one?container=shops&partition=north&id={order}"), "Save")
+
+    page = await console.get(path)
+
+    table = page.partition("<tbody>")[2]
+    assert ("shops/north/order-1" in table, "shops/north/order-2" in table) == (True, False)
+
+
+async def test_a_tombstone_has_no_link(hotel, console):  # noqa: F811
+    await hotel.deliver(body(), "opening", "openings")
+    await hotel.deliver(body("Erased"), "erasing", "steps")
+    assert "/documents/one" not in await console.get("/history?id=order-1")
+
+
+async def test_a_deleted_document_is_not_called_a_queued_message(hotel, console):  # noqa: F811
+    await hotel.deliver(body(), "placing", "steps")
+    await hotel.deliver(body("Erased"), "erasing", "steps")
+
+    assert "No record found. If this is the id of a deleted document" in await console.get("/history?id=order-1")
+    gone = await console.get("/documents/one?container=shops&partition=north&id=order-1", 404)
+    assert "message erasing" in await console.follow(gone, "History of the partition")
