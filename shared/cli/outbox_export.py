@@ -10,8 +10,7 @@ from ..operations.replay.inputs import consumer_named
 from ..operations.replay.outbox_export import OutboxExport
 from ..operations.text import counted, moment
 from .invocation import ExitCode
-from .operating import Operator, operator_command, risk_option
-from .release import TIME_WITH_ZONE
+from .operating import TIME_WITH_ZONE, Operator, operator_command, risk_option
 
 _WITHOUT_BODY = (
     "The outbox has no body for the messages above. They were too large, or were sent before the app kept messages "

@@ -3,25 +3,28 @@
 Each lists work that is stuck (external calls, sessions or outgoing messages), and lets an operator resolve it by name.
 """
 
-import asyncio
 import json
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 
 import click
 
-from ..operations.audit.earlier_try import EarlierTry
+from ..operations.audit.earlier_try import FINISHED_EARLIER
+from ..operations.changes.driver import Change
+from ..operations.changes.items import ChangeItems, InvalidNames, Operation
 from ..operations.commands import STATUS
-from ..operations.errors import Gaps, InvalidRequest, ServiceUnavailable
-from ..operations.failed_messages.once_keys import FINISHED, SEND_AGAIN
-from ..operations.pending import Change, Finished, InvalidNames, Pending, change_each
+from ..operations.errors import Gaps, InvalidRequest
+from ..operations.failed_messages.once.keys import FINISHED, SEND_AGAIN
+from ..operations.pending import MAX_NAMES, Pending
 from ..operations.risks import accepting, kinds_of, refusal_with_options
-from ..operations.shown import Shown, versions_of
 from ..operations.status.report import LISTS, with_next_steps
 from ..operations.steps import Step
 from ..operations.stuck_work.sessions import BlockedSession
 from ..operations.text import age, public_fields
+from .changing import carry_out
 from .invocation import ExitCode
 from .operating import Operator, change_options, limit_option, limited, operator_command
+
+_INTERRUPTED = "Interrupted. One more item may or may not have been changed."
 
 
 def list_command(group: str, if_none: str, summary: str = "List the items that need attention.") -> click.Command:
@@ -51,108 +54,81 @@ def list_command(group: str, if_none: str, summary: str = "List the items that n
     return command
 
 
-def change_command(action: str, change: Change, done: str, *, consequence: str = "") -> click.Command:
-    """Build a subcommand that applies `change` to the external call, session or outbox message that the user names.
+def change_command(operation: Operation, *, consequence: str = "") -> click.Command:
+    """Build a subcommand that applies `operation` to the external call, session or outbox message that the user names.
 
-    The docstring of `change` becomes the help text. `done` is printed on success, for example "discarded", and
-    `consequence` after it.
+    The docstring of its change becomes the help text. `consequence` is printed after the outcome.
     """
 
-    @click.command(action, help=change.__doc__)
+    @click.command(operation.verb, help=operation.change.__doc__)
     @click.argument("name")
     @change_options
     @operator_command
-    async def command(operator: Operator, name: str, dry_run: bool, why: str | None) -> ExitCode:
-        return await apply(operator, change, [name], done, dry_run=dry_run, why=why, consequence=consequence)
+    async def command(operator: Operator, name: str) -> ExitCode:
+        return await apply(operator, ChangeItems(operation, [name]), operation.outcome, consequence=consequence)
 
     return command
 
 
 async def apply(
     operator: Operator,
-    change: Change,
-    names: Sequence[str],
+    change: Change[Pending],
     done: str,
     *,
-    dry_run: bool,
-    why: str | None,
     consequence: str = "",
     after_names: Sequence[str] = (),
     options: Sequence[str] = (),
-    parameters: Mapping[str, object] | None = None,
-    gaps: Gaps | None = None,
 ) -> ExitCode:
-    """Change the named items, and print each one. `done` names the change, for example "discarded".
+    """Change the items, and print each one. `done` names the change, for example "discarded".
 
     `after_names` and `options` are the command's other arguments, for printing it again without its invalid names.
-    `parameters` tell this change from another in the audit trail.
     """
-    services, out = operator.services, operator.out
-    gaps = gaps or Gaps()
-    earlier_try = EarlierTry(services, str(click.get_current_context().command.name), parameters or {})
-    finished = Finished(earlier_try) if len(names) > 1 else None
-    items: list[Pending] = []
-    skipped: list[Pending] = []
-    shown: Shown | None = None
+    out, dry_run = operator.out, operator.dry_run
 
-    async def show() -> None:
-        nonlocal shown
-        found = [item async for item in change_each(change, services, names, None, finished=finished)]
-        show_items(operator, found)
-        shown = versions_of(found)
+    def show(item: Pending) -> None:
+        if item.refused:
+            out.line(f"{subject(item)}: skipped.")
+            out.paragraph("  ", refusal_with_options(item.refused))
+            return
+
+        out.line(f"{subject(item)}: {'would be ' if dry_run else ''}{done}.")
+        if dry_run and item.calls:
+            out.paragraph("  ", item.calls_text)
+        if item.consequence or consequence:
+            out.paragraph("  ", item.consequence or consequence)
 
     try:
-        audit = await operator.begin_change(why, dry_run=dry_run, show=show)
-        async for item in change_each(change, services, names, audit, operator.risks, shown, finished):
-            if item.refused:
-                out.line(f"{subject(item)}: skipped.")
-                out.paragraph("  ", refusal_with_options(item.refused))
-                skipped.append(item)
-                continue
-
-            out.line(f"{subject(item)}: {'would be ' if dry_run else ''}{done}.")
-            if dry_run and item.calls:
-                out.paragraph("  ", item.calls_text)
-            if item.consequence or consequence:
-                out.paragraph("  ", item.consequence or consequence)
-            items.append(item)
+        attempt = await carry_out(operator, change, show, _INTERRUPTED)
     except InvalidNames as error:
         if not error.valid:
             raise
         command = operator.invocation.command_line(same_command(operator, [*error.valid, *after_names], options))
         raise InvalidRequest(f"{error} To change only the others, run: {command}") from error
-    except (InvalidRequest, ServiceUnavailable) as error:
-        if not items:
-            raise
-        gaps.errors.append(error)
-    except asyncio.CancelledError:
-        gaps.errors.append(ServiceUnavailable("Interrupted. One more item may or may not have been changed."))
 
-    earlier = finished.names if finished else {}
-    for name, sentence in earlier.items():
-        out.line(f"{name}: {sentence}")
+    earlier = [row for row in attempt.rows if row.outcome == FINISHED_EARLIER]
+    for row in earlier:
+        out.line(f"{row.name}: {row.detail}")
+    if attempt.left_out:
+        out.warn(f"Only the oldest {MAX_NAMES:,} keys are freed. Run the command again for {attempt.left_out:,} more.")
 
+    items = [item for item in attempt.results if not item.refused]
     if items and not dry_run:
         was_finished = any(item.state == FINISHED for item in items)
         operator.show_step(Step(SEND_AGAIN if was_finished else "See what is left to do.", STATUS))
 
     changed = list(map(for_json, items))
-    result: Mapping[str, object]
-    result = changed[0] if len(names) == len(changed) == 1 else {"count": len(changed), "items": changed}
-    at_risk = {"skipped": [_skipped_for_json(item) for item in skipped]} if skipped else {}
-    outcome = "skipped" if skipped and not items else done
+    result: dict[str, object] = {"count": len(changed), "items": changed}
+    if attempt.name_count == len(changed) == 1:
+        result = {**changed[0]}
     if earlier:
-        result = {**result, "finished_earlier": list(earlier)}
-    operator.finish({"dry_run": dry_run, **result, **at_risk, "outcome": outcome}, gaps)
-    return ExitCode.ATTENTION if skipped else ExitCode.OK
+        result["finished_earlier"] = [row.name for row in earlier]
+    skipped = [_skipped_for_json(item) for item in attempt.results if item.refused]
+    if skipped:
+        result["skipped"] = skipped
 
-
-def show_items(operator: Operator, items: Sequence[Pending]) -> None:
-    """Print the state of the items that a question is about."""
-    for item in items:
-        operator.out.paragraph(f"{subject(item)}: ", f"{item.state}, {age(item.since)} old. {item.description}")
-        if item.calls:
-            operator.out.paragraph("  ", item.calls_text)
+    outcome = "skipped" if skipped and not items else done
+    operator.finish({"dry_run": dry_run, **result, "outcome": outcome}, attempt.gaps)
+    return ExitCode.ATTENTION if skipped or attempt.left_out else ExitCode.OK
 
 
 def _skipped_for_json(item: Pending) -> dict[str, object]:
@@ -161,11 +137,10 @@ def _skipped_for_json(item: Pending) -> dict[str, object]:
 
 def same_command(operator: Operator, arguments: Sequence[str], options: Sequence[str] = ()) -> tuple[str, ...]:
     """Return the words that run the current subcommand on other `arguments`, with its `change_options`."""
-    context = click.get_current_context()
-    command = context.command_path.split()[-2:]
-    why = context.params["why"]
+    command = click.get_current_context().command_path.split()[-2:]
     options = [*options, *accepting(sorted(operator.risks.accepted))]
-    options = [*options, *(["--dry-run"] if context.params["dry_run"] else []), *(["--why", why] if why else [])]
+    options += ["--dry-run"] if operator.dry_run else []
+    options += ["--why", operator.why] if operator.why else []
     if any(argument.startswith("-") for argument in arguments):
         return *command, *options, "--", *arguments
     return *command, *arguments, *options

@@ -95,9 +95,9 @@ def _age(text: str) -> timedelta | None:
         raise InvalidRequest(str(error)) from None
 
 
-def choices_of(form: Mapping[str, str], *, with_edits: bool) -> dict[str, str]:
+def choices_of(form: Mapping[str, str], *, with_filters: bool, with_edits: bool) -> dict[str, str]:
     """Return the filled-in fields that apply to an action on messages, by their labels."""
-    labels = (_FILTERS if "listed" in form else {}) | (_EDITS if with_edits else {})
+    labels = (_FILTERS if with_filters else {}) | (_EDITS if with_edits else {})
     return {label: form[name].strip() for name, label in labels.items() if form.get(name, "").strip()}
 
 

@@ -3,7 +3,8 @@
 A layer imports only the layers below it, and the members of one layer do not import each other. An import contract in
 pyproject.toml holds this order.
 
-    doctor, history, sending    Check the configuration, explain a message, and send a test message.
+    changes, doctor,            Preview and apply a change, check the configuration,
+    history, sending            explain a message, and send a test message.
     status, replay              List what needs attention, and replay messages from files.
     dev, stuck_work             Read what `dev` has recorded, and repair calls, sessions, timers and the outbox.
     search                      Find the records of a message from any of its ids.

@@ -145,7 +145,7 @@ async def test_a_second_click_shows_the_result_of_the_first_after_the_browser_le
 
 
 async def test_only_the_latest_results_are_kept(hotel, operator, client, monkeypatch):
-    monkeypatch.setattr("shared.console.runs._MAX_FINISHED", 1)
+    monkeypatch.setattr("shared.console.actions._MAX_FINISHED", 1)
     await operator.sign_in(client)
     confirmations = [await previewed_discard(hotel, operator, client, id) for id in "abc"]
     assert [(await confirm()).status for confirm in confirmations * 2] == [200, 200, 200, 409, 200, 200]

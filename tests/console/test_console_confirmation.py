@@ -142,7 +142,7 @@ async def test_a_preview_counts_each_different_cause(hotel, console):
 
 @pytest.mark.parametrize("most_messages", [4, 1_000], ids=["read in parts", "read at once"])
 async def test_a_preview_begins_with_the_messages_that_will_change(hotel, console, monkeypatch, most_messages):
-    monkeypatch.setattr("shared.console.actions._MAX_MESSAGES", most_messages)
+    monkeypatch.setattr("shared.operations.changes.messages._MAX_LISTED", most_messages)
     monkeypatch.setattr("shared.console.actions._MAX_ROWS", 3)
     bodies = [b"not JSON"] * 6 + [booking("5")] * 3
     await hotel.dead_letter(*(ServiceBusMessage(body, message_id=f"m{index}") for index, body in enumerate(bodies)))

@@ -160,7 +160,7 @@ async def test_the_preview_of_a_discard_names_the_call_of_a_once_function(hotel,
 
 
 async def test_release_says_when_it_covers_only_the_oldest_keys(hotel, console, monkeypatch):
-    monkeypatch.setattr("shared.console.actions.MAX_NAMES", 1)
+    monkeypatch.setattr("shared.operations.changes.items.MAX_NAMES", 1)
     await crashed_keys(hotel, monkeypatch, "sheets", "towels")
 
     preview = await console.submit(await console.get("/effects"), "Release")

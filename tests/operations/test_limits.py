@@ -134,7 +134,7 @@ ROWS = [
     ({"cli.failed_messages._DETAILED": 2}, three_dead_letters, "dead-letters resubmit --all --dry-run", "2 of the 3"),
     ({"console.pages._MAX_AUDIT_ROWS": 1}, three_audit_rows, "GET /audit", "Only 1 recent audit rows were searched."),
     ({"console.pages._ROWS": 2}, three_dead_letters, "GET /effects", "Page 1 of 2"),
-    ({"console.actions._MAX_MESSAGES": 2}, three_dead_letters, "POST /dead-letters/discard", "the first 2 of 3"),
+    ({"changes.messages._MAX_LISTED": 2}, three_dead_letters, "POST /dead-letters/discard", "the first 2 of 3"),
     ({"console.actions._MAX_ROWS": 2}, three_dead_letters, "POST /dead-letters/discard", "Showing 2 of 3."),
 ]
 

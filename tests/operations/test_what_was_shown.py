@@ -4,12 +4,12 @@ import asyncio
 import html
 import re
 from contextvars import Context
+from itertools import count
 
 import pytest
 from azure.servicebus import ServiceBusMessage
 
 from shared.cli import operating
-from shared.console import actions
 from shared.operations.audit.trail import Audit, find_actions
 from shared.operations.stuck_work import effects, sessions
 from tests.support.console import console  # noqa: F401
@@ -25,12 +25,16 @@ NOT_DONE = ("effects", "resolve", "m", "charge", "--not-done", *WHY)
 
 @pytest.fixture
 def ask(hotel, tmp_path, monkeypatch):
-    """Run a command as a person who says yes only after `meanwhile` has run."""
+    """Run a command as a person who says yes only after `meanwhile` has run, and no to a further question."""
 
     async def asking(*words, meanwhile):
         loop = asyncio.get_running_loop()
 
+        questions = count()
+
         def confirmed(*_):
+            if next(questions):
+                return False
             Context().run(asyncio.run_coroutine_threadsafe, meanwhile(), loop).result()  # Not the command's context.
             return True
 
@@ -90,7 +94,7 @@ async def test_an_answer_does_not_apply_to_a_message_that_has_failed_since(hotel
         "dead-letters", "discard", "--all", *WHY, meanwhile=lambda: reject(hotel, booking("2", fault="Refused"), "new")
     )
 
-    assert (ran.code, "Selected: 1 Refused." in ran.out) == (0, True)
+    assert (ran.code, "Selected: 1 would be discarded." in ran.out) == (0, True)
     assert [each["message_id"] for each in (await hotel.cli.json("dead-letters", "list"))["messages"]] == ["new"]
 
 
@@ -138,7 +142,7 @@ async def test_the_action_for_all_reads_the_filters_as_the_list_does(hotel, cons
 
 
 async def test_resubmitting_all_reaches_the_messages_behind_skipped_ones(hotel, console, monkeypatch):  # noqa: F811
-    monkeypatch.setattr(actions, "_MAX_MESSAGES", 2)
+    monkeypatch.setattr("shared.operations.changes.messages._MAX_LISTED", 2)
     bodies = [b"broken"] * 3 + [booking("1")] * 3
     await hotel.dead_letter(*(ServiceBusMessage(body, message_id=f"m{number}") for number, body in enumerate(bodies)))
 

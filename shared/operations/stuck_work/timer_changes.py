@@ -15,7 +15,7 @@ from ..commands import LIST_TIMERS
 from ..environment.services import Services
 from ..errors import InvalidRequest, Misconfigured, ServiceUnavailable, choices
 from ..risks import Risks
-from ..shown import CHANGED, Shown, is_as_shown
+from ..shown import Shown, require_as_shown
 from ..text import clipped, first_names
 from .timer_calls import calls_of, lift_refusals
 from .timer_plans import Request, TimerChange
@@ -26,24 +26,19 @@ _MAX_SAVES = 5
 """A running timer writes its record too, so a change can meet several conflicts."""
 
 
-class OutdatedPreview(InvalidRequest):
-    """The request would change something else than was shown, so it has changed nothing."""
-
-
 async def change(
     services: Services, request: Request, audit: Audit | None, risks: Risks, shown: Shown | None = None
 ) -> TimerChange:
     """Apply a request, and return what it has done. Without `audit`, or with a refused risk, nothing is changed.
 
-    Raises `InvalidRequest` if there is nothing to change, and `OutdatedPreview` unless the timer is as it was `shown`.
+    Raises `InvalidRequest` if there is nothing to change, and `Outdated` unless the timer is as it was `shown`.
     """
     await _require_valid(services, request)
     planned = await _plan(services, request)
     if not planned.effect:
         problem = _nothing_to_do(request) + await _finished_earlier(services, request)
         raise InvalidRequest(problem, LIST_TIMERS.arguments, advice="See the list.", name=request.name)
-    if not is_as_shown(planned, shown):
-        raise OutdatedPreview(CHANGED, name=request.name)
+    require_as_shown([planned], shown)
 
     refused = risks.refuse(planned.risks)
     if refused or not audit:

@@ -21,7 +21,7 @@ START = datetime.now(UTC) - timedelta(hours=2)
 SMALL_LIMITS = {
     "shared.operations.failed_messages.grouping.MAX_NAMES_SHOWN": 5,
     "shared.operations.status.report.MAX_EXAMINED": 7,
-    "shared.operations.pending.MAX_NAMES": 8,
+    "shared.operations.changes.items.MAX_NAMES": 8,
     "shared.operations.stuck_work.outbox.MAX_RESULTS": 9,
     "shared.operations.stuck_work.outbox_backlog._BATCH": 4,
     "shared.console.pages._ROWS": 10,

@@ -2,6 +2,7 @@
 
 import asyncio
 import shlex
+from dataclasses import replace
 from unittest.mock import Mock, patch
 
 import pytest
@@ -10,10 +11,12 @@ from azure.servicebus import ServiceBusMessage
 from shared.idempotency import Done
 from shared.idempotency.ordering.session_changes import clear
 from shared.operations.audit.trail import Audit
+from shared.operations.changes.driver import Attempt
+from shared.operations.changes.items import ChangeItems, resolving
 from shared.operations.environment.cosmos_queries import CosmosQueries
 from shared.operations.errors import InvalidRequest, Misconfigured
 from shared.operations.failed_messages import dead_letters
-from shared.operations.pending import change_each
+from shared.operations.risks import Risks
 from shared.operations.stuck_work import effects, outbox
 from shared.operations.stuck_work.sessions import repair as session_repair
 from tests.support.hotel import booking
@@ -140,14 +143,17 @@ async def test_a_call_that_another_operator_resolves_meanwhile_gets_no_advice_to
     await fail(hotel, "Uncertain")
     audit = await Audit.begin(hotel.services, WHY[1])
 
-    async def resolve(services, name, audit):
-        return await effects.resolve(services, name, audit, effect="charge", result=None)
+    operation = resolving(hotel.services, "charge", None)
 
-    changing = change_each(resolve, hotel.services, IDS, audit)
-    await anext(changing)
-    await effects.resolve(hotel.services, "m2", audit, effect="charge", result=Done({"chargeId": "2"}))
+    async def with_a_colleague(services, name, audit, **options):
+        changed = await operation.change(services, name, audit, **options)
+        if audit:
+            await effects.resolve(services, "m2", audit, effect="charge", result=Done({"chargeId": "2"}))
+        return changed
+
+    change = ChangeItems(replace(operation, change=with_a_colleague), IDS)
     with pytest.raises(InvalidRequest, match=r"already recorded as done\.$"):
-        await anext(changing)
+        await change.run(Attempt(hotel.services, Risks(), audit))
 
 
 async def test_a_missing_role_is_not_blamed_on_the_names(hotel, monkeypatch):
