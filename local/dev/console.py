@@ -4,10 +4,12 @@ import asyncio
 import json
 import secrets
 import tempfile
-from contextlib import ExitStack
-from typing import Self
+from collections.abc import Coroutine
+from contextlib import ExitStack, suppress
+from typing import Any, Self
 
-from ..stack.part import Command, Part
+from ..stack.following import show
+from ..stack.part import Command, Part, PartFailed
 from ..stack.processes import HELPER_ENVIRONMENT
 from .forwarding import Destination
 from .plan import Options
@@ -28,6 +30,9 @@ class Console:
         self._port = 0
         self._running: Part | None = None
         self._destination: Destination | None = None
+        self._is_outdated = False
+        self._replacing = asyncio.Lock()
+        self._tasks: set[asyncio.Task[None]] = set()
 
     @property
     def url(self) -> str:
@@ -37,37 +42,69 @@ class Console:
     def is_running(self) -> bool:
         return self._running is not None
 
+    def outdate(self) -> None:
+        """Let the next request replace the console. Most reloads are followed by another one before it is opened."""
+        self._is_outdated = True
+
     async def restart(self) -> None:
         """Start a console that imports the app again. If that raises `PartFailed`, the previous one keeps running."""
         options = self._options
         session = json.dumps({"port": self._port, "previews": self._previews, **self._secrets})
         environment = {**HELPER_ENVIRONMENT, _VARIABLE: session}
         command = Command("console", options.console, r"console ready on port (\d+)\s", options.app, environment)
-        unwanted: Part | None
-        unwanted = started = await Part.start(command, options.state)
+        started = await Part.start(command, options.state)
         try:
             port = int((await started.announced())[1])
-            unwanted, self._running = self._running, started
-            previous, self._destination = self._destination, Destination(port)
-            if previous:  # A console that stops closes a connection whose request has not arrived yet.
-                await previous.drain(_DRAIN_SECONDS)
-        finally:
-            if unwanted:
-                await unwanted.stop()
+        except BaseException:
+            await started.stop()
+            raise
 
-    def _forward(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        if self._destination:
-            self._destination.forward(reader, writer)
-        else:
-            writer.close()
+        if self._running and self._destination:
+            self._begin(_retire(self._running, self._destination))
+        self._running = started
+        self._destination = Destination(port)
+
+    async def _forward(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        with ExitStack() as unused, suppress(OSError):
+            unused.callback(writer.close)
+            # A browser connects before it has a request, so only the first byte decides which console answers.
+            if received := await reader.read(1):
+                await self._replace_if_outdated()
+                if self._destination:
+                    self._destination.forward(received, reader, writer)
+                    unused.pop_all()
+
+    async def _replace_if_outdated(self) -> None:
+        async with self._replacing:
+            if self._is_outdated:
+                self._is_outdated = False
+                try:
+                    await self.restart()
+                except PartFailed as failure:
+                    show(f"{failure}\nThe console stays open, with the last version of the app that it could import.")
+
+    def _begin(self, work: Coroutine[Any, Any, None]) -> None:
+        task = asyncio.create_task(work)
+        self._tasks.add(task)
+        task.add_done_callback(self._tasks.discard)
 
     async def __aenter__(self) -> Self:
-        server = await asyncio.start_server(self._forward, "127.0.0.1", 0)
-        self._resources.callback(server.close)
-        self._port = server.sockets[0].getsockname()[1]
+        self._server = await asyncio.start_server(lambda *client: self._begin(self._forward(*client)), "127.0.0.1", 0)
+        self._port = self._server.sockets[0].getsockname()[1]
         return self
 
     async def __aexit__(self, *_: object) -> None:
         with self._resources:
+            self._server.close()
+            for task in self._tasks:
+                task.cancel()
+            await asyncio.gather(*self._tasks, return_exceptions=True)
             if self._running:
                 await self._running.stop()
+
+
+async def _retire(console: Part, destination: Destination) -> None:
+    try:
+        await destination.drain(_DRAIN_SECONDS)  # A console that stops closes a connection whose request is incomplete.
+    finally:
+        await console.stop()

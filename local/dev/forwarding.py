@@ -14,8 +14,9 @@ class Destination:
         self._port = port
         self._connections: set[asyncio.Task[None]] = set()
 
-    def forward(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        connection = asyncio.create_task(self._forward(reader, writer))
+    def forward(self, received: bytes, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        """`received` has already been read from the client."""
+        connection = asyncio.create_task(self._forward(received, reader, writer))
         self._connections.add(connection)
         connection.add_done_callback(self._connections.discard)
 
@@ -24,11 +25,14 @@ class Destination:
         if self._connections:
             await asyncio.wait(self._connections, timeout=seconds)
 
-    async def _forward(self, from_client: asyncio.StreamReader, to_client: asyncio.StreamWriter) -> None:
+    async def _forward(
+        self, received: bytes, from_client: asyncio.StreamReader, to_client: asyncio.StreamWriter
+    ) -> None:
         with closing(to_client), suppress(OSError):
             connecting = asyncio.open_connection("127.0.0.1", self._port)
             from_server, to_server = await asyncio.wait_for(connecting, CONNECT_SECONDS)
             with closing(to_server):
+                to_server.write(received)
                 requests = asyncio.create_task(_copy(from_client, to_server))
                 try:
                     await _copy(from_server, to_client)

@@ -9,6 +9,8 @@ from ..host_rules import app_settings
 from ..settings_file import SettingsFileError, read_values
 from .errors import HostError
 
+DEV_CONTROLS = "LOCAL_CONTROLS"
+"""Only `dev` sets this. It holds the address of each broker's control endpoint, as a JSON object."""
 _REFERENCE = re.compile(r"%([^%]+)%")
 # The host looks a connection up under its own name and under this prefix (Functions docs, "Connections").
 _WEBJOBS_PREFIX = "AzureWebJobs"

@@ -14,6 +14,7 @@ from urllib.parse import urlencode, urlsplit
 import aiohttp
 
 from local.dev.azurite import azurite_program
+from local.dev.data import Data
 from local.dev.plan import Plan
 from local.dev.services import Services
 from local.stack import FREE
@@ -230,7 +231,7 @@ async def test_a_restarted_database_replaces_a_free_port_that_was_taken(tmp_path
 
     async with aiohttp.ClientSession() as session, AsyncExitStack() as exits:
         launcher = Launcher(exits, session, tmp_path)
-        services = Services(launcher, FREE, tmp_path, await azurite_program())
+        services = Services(launcher, FREE, Data(tmp_path), await azurite_program())
         port = await provide("first")
         await launcher.stop("cosmos")
         take(port, exits)

@@ -1,10 +1,11 @@
-"""Runs an app of docs/examples under `dev`, and follows the transcript that has its name."""
+"""Runs an app of docs/examples under `dev`, and follows its transcript, and then those that the manual shows."""
 
+import re
 from pathlib import Path
 
 import pytest
 
-from tests.docs.pages import source_of
+from tests.docs.pages import ROOT, source_of
 
 from .reader import follow
 
@@ -15,6 +16,9 @@ TRANSCRIPTS = sorted(Path(__file__).with_name("examples").glob("*.md"))
 def test_an_example_gives_the_output_of_its_transcript(transcript, environment, tmp_path, tmp_path_factory):
     source = source_of(f"examples/{transcript.stem}.py")
     page = tmp_path_factory.mktemp("page") / transcript.name
-    page.write_text(f'```python title="function_app.py"\n{source}```\n{transcript.read_text()}')
+    manual = "".join(guide.read_text() for guide in sorted(ROOT.glob("docs/*.md")))
+    shown = re.findall(rf'^```console title="{transcript.stem}.py"\n(.*?)^```$', manual, re.MULTILINE | re.DOTALL)
+    blocks = "".join(f"```console\n{block}```\n" for block in shown)
+    page.write_text(f'```python title="function_app.py"\n{source}```\n{transcript.read_text()}{blocks}')
 
     follow(page, tmp_path, environment)

@@ -6,6 +6,7 @@
 | `diff title="NAME"` | Make these changes to that file. A line `...` separates two places. |
 | any other language with `title="NAME"` | Save the block as that file. |
 | `console` | Run each line that starts with `$ `, and compare its output with the lines below it. |
+| `console title="NAME"` | Nothing here. It is a part of the transcript of that example app. |
 | `text title="dev"` | Find each line, in this order, in the output of `dev`. |
 
 Other blocks are ignored. In an output, `...` stands for any text, and values that vary between runs are not compared.
@@ -66,6 +67,8 @@ def steps_of(page: str) -> list[Save | Edit | Command | DevOutput]:
     steps = []
     for block in _BLOCK.finditer(page):
         language, title, text = block.groups()
+        if language == "console" and title:
+            continue
         if language == "console":
             assert text.startswith("$ "), f"A console block must start with a command:\n{text}"
             steps += [Command(each[1], each[2], block.start(3) + each.start(2)) for each in _COMMAND.finditer(text)]
