@@ -22,7 +22,7 @@ from idempotent_consumers import (
 )
 from idempotent_consumers.app import DeclarationError, StripeSignature
 from idempotent_consumers.testing import Harness, Request, verify
-from pydantic import BaseModel, Field, create_model, model_validator
+from pydantic import BaseModel, BeforeValidator, Field, RootModel, create_model, model_validator
 
 from shared.app import Every
 
@@ -112,6 +112,15 @@ class WrappedOrder(Order):
         return value["message"]
 
 
+class RootOrder(RootModel[Order]):
+    @property
+    def account(self):
+        return self.root.account
+
+
+ConvertedOrder = Annotated[Order, BeforeValidator(lambda value: value["message"])]
+
+
 def including(model, field, **options):
     async def handler(message: model, work):
         pass
@@ -127,7 +136,7 @@ def test_included_fields_are_checked_where_the_model_describes_the_body(wrong, r
         including(Order, wrong)
     including(Order, right)
     including(Order, wrong, parse=lambda delivery: None)
-    for model in (dict, OpenOrder, WrappedOrder):
+    for model in (dict, OpenOrder, WrappedOrder, ConvertedOrder, Order | dict, RootOrder):
         including(model, wrong)
 
 

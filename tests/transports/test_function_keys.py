@@ -1,6 +1,7 @@
 """A request takes effect once although its function key changes, and only its own caller gets the response."""
 
 import asyncio
+from dataclasses import replace
 from datetime import timedelta
 
 import pytest
@@ -9,6 +10,7 @@ from hypothesis import strategies as st
 
 from shared.app import DeclarationError, IdempotentApp, Topology
 from shared.idempotency import Delete, Doubtful, Effect, Ignore, NotPerformed, Refused
+from shared.idempotency.effects.resolution import close_claim
 from shared.idempotency.identity.request_marker import PREFIX
 from shared.testing import Harness, Request, verify
 from shared.testing.fakes.calls import CallKind
@@ -150,7 +152,22 @@ async def test_a_marker_without_a_request_marker_still_gives_its_response():
     assert (await post(harness, "acme")).json() == first.json()
 
 
-@pytest.mark.parametrize(("handler", "options"), [(add, {}), (charge_and_add, CHARGE)])
+@pytest.mark.parametrize("is_id_reused", [False, True])
+async def test_a_request_marker_whose_marker_is_gone_stops_no_request(is_id_reused):
+    harness = Harness(app_for())
+    commits = commits_of(harness)
+    await post(harness, "old")
+    await harness._sandbox.stores["sales"].memory.commit("north", [Delete(commits[0][0].id, None)])
+    if is_id_reused:
+        await post(harness, "old", ORDER | {"cents": 50})
+
+    assert (await post(harness, "new")).status_code == 200
+
+
+@pytest.mark.parametrize(
+    ("handler", "options"),
+    [(add, {}), (charge_and_add, CHARGE), (charge_and_add, {"effects": [Effect(name="charge", repeatable=True)]})],
+)
 async def test_concurrent_tries_with_different_keys_take_effect_once(handler, options):
     harness = Harness(app_for(handler, **options))
     responses = await asyncio.gather(*(post(harness, key) for key in ("one", "two", "three")))
@@ -176,6 +193,22 @@ async def test_a_call_of_an_unfinished_try_is_not_repeated_under_a_new_key():
 
     assert problem_in(await post(harness, "new")) == (500, "unaccounted")
     assert (await post(harness, "old")).status_code == 200
+    assert len(harness.calls("charge")) == 1
+
+
+async def test_a_request_that_an_operator_has_closed_is_not_made_under_a_new_key():
+    async def fails(order: dict, work):
+        await charge_and_add(order, work)
+        raise Refused("Sold out.")
+
+    harness = Harness(app_for(fails, **CHARGE))
+    commits = commits_of(harness)
+    await post(harness, "old")
+    (declared,) = harness._sandbox._runtime.consumers.values()
+    consumer = replace(declared.consumer, store=harness._sandbox.stores["sales"].memory)
+    await close_claim(consumer, "north", commits[0][0].id)
+
+    assert problem_in(await post(harness, "new")) == (409, "already-processed")
     assert len(harness.calls("charge")) == 1
 
 

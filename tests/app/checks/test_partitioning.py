@@ -4,7 +4,7 @@ import pytest
 from pydantic import BaseModel
 
 from shared.app import Adapters, DeclarationError, IdempotentApp, Runtime
-from shared.idempotency import Duplicate, Processed
+from shared.idempotency import Duplicate, Processed, State
 from shared.stores.memory import MemoryStore
 from shared.testing import Harness
 
@@ -58,6 +58,16 @@ async def test_documents_get_the_key_and_the_app_is_healthy(key, options, fields
 def test_a_key_that_cannot_work_is_refused_at_import(key, options, remedy):
     with pytest.raises(DeclarationError, match=remedy):
         app_with(key, **options)
+
+
+async def test_a_latest_state_can_have_a_partition_of_its_own():
+    app = IdempotentApp(database="d")
+
+    @app.on_event_hub("rooms", container=app.container("c", partition_key="/id"), partition="code", latest_state=True)
+    def keep(message: Room) -> State:
+        return State({"id": message.code}, message.floor)
+
+    assert isinstance(await Harness(app).send("rooms", {"code": "a", "floor": 1}), Processed)
 
 
 async def test_a_resource_with_a_numeric_partition_key_requires_a_matching_numeric_id():

@@ -479,6 +479,16 @@ class Doubling(BaseModel):
     cents: Annotated[int, AfterValidator(lambda euros: euros * 100)]
 
 
+class Skipping(BaseModel):
+    pets: Annotated[list[Animal], AfterValidator(lambda pets: pets[1:])] = []
+    ages: Annotated[dict[str, int], AfterValidator(lambda ages: dict([*ages.items()][1:]))] = {}
+
+
+class Vault(BaseModel):
+    pin: Revealed
+    notes: Any = None
+
+
 @pytest.mark.parametrize(
     ("model", "start"),
     [
@@ -494,6 +504,8 @@ class Doubling(BaseModel):
         (Fee(cents=5), "Fee.cents would be read back as its default"),
         (Doubling(cents=5), "Doubling.cents would change each time"),
         (Swapped(), "Swapped.a would change each time"),
+        (Skipping(pets=[Animal()] * 4), "Skipping.pets would change each time"),
+        (Skipping(ages=dict.fromkeys("abcd", 1)), "Skipping.ages would change each time"),
     ],
     ids=lambda value: value if isinstance(value, str) else "",
 )
@@ -506,6 +518,9 @@ def test_an_error_names_the_class_the_field_and_the_fault(model, start):
     [
         Login(),
         Login(pin=""),
+        Vault(pin="4711"),
+        Vault(pin=""),
+        Envelope(details={"origin": Point(1)}),
         Entry(change=Correction(cents=-5)),
         Fee(),
         Box[SerializeAsAny[Animal]](item=Dog()),

@@ -12,6 +12,7 @@ from shared.app.infrastructure.checks import deployment_problems
 from shared.app.infrastructure.guarantees import weaknesses
 from shared.app.infrastructure.limits import UNLIMITED_TTL
 from shared.app.infrastructure.topology import Topology
+from shared.idempotency import State
 from shared.testing import Harness
 
 NO_DETECTION = {"duplicateDetectionHistoryTimeWindow": None}
@@ -80,6 +81,25 @@ def test_a_default_ttl_must_not_expire_the_markers_in_entities():
     assert app_on(expiring(window), entity_id="id").get_functions()
     with pytest.raises(DeclarationError, match="Remove entity_id="):
         app_on(expiring(window - 1), entity_id="id").get_functions()
+
+
+@pytest.mark.parametrize(("topology", "is_found"), [({}, False), (expiring(60), True)])
+def test_a_default_ttl_is_a_finding_only_for_a_latest_state(topology, is_found):
+    app = IdempotentApp(database="shop", topology=Topology.from_json(topology))
+
+    @app.on_event_hub("h", container=app.container("box", partition_key="/owner"), partition="owner", latest_state=True)
+    def keep(message: dict) -> State: ...
+
+    assert ("forgets its version" in found(app)) == is_found
+    assert "forgets its version" not in found(app_on(topology))
+
+
+@pytest.mark.parametrize(("options", "is_found"), [({}, True), ({"identity": "id"}, False)])
+def test_a_queue_without_detection_is_a_finding_only_for_a_consumer_that_relies_on_message_ids(options, is_found):
+    findings = found(app_on({"queues": {"orders": NO_DETECTION, "unread": NO_DETECTION}}, **options))
+
+    assert ("queue orders has no duplicate detection" in findings) == is_found
+    assert "unread" not in findings
 
 
 def test_the_worker_does_not_repeat_what_doctor_reports(caplog):

@@ -89,3 +89,21 @@ def test_an_effect_is_stopped_only_if_a_recorded_name_is_gone(before, after, is_
     new = app_with("queue", {"subject": "Paid"}, {"subject": "Refunded", "effects": after})
 
     assert changed_parts(old, new) == (["effects"] if is_stopped else [])
+
+
+def app_with_once(**options):
+    app = IdempotentApp(database="bank")
+    app.once("pay", **{"identity": str, "in_doubt": "repeat"} | options)(lambda order: None)
+    return app
+
+
+@pytest.mark.parametrize(
+    ("before", "after", "parts"),
+    [
+        ({"fingerprint": None}, {"fingerprint": repr}, []),
+        ({"fingerprint": repr}, {"fingerprint": None}, []),
+        ({"fingerprint": repr}, {"fingerprint": ascii}, ["fingerprint"]),
+    ],
+)
+def test_a_once_function_may_only_gain_or_lose_a_fingerprint(before, after, parts):
+    assert changed_parts(app_with_once(**before), app_with_once(**after)) == parts

@@ -61,6 +61,14 @@ class Ferry(BaseModel):
     kind: Literal["ferry"]
 
 
+class Billed(Leg):
+    invoice: int
+
+
+class Wrapped(BaseModel):
+    leg: Leg | None = Field(None, validation_alias=AliasPath("trip", "leg"))
+
+
 class Level(Enum):
     BASIC = "basic"
 
@@ -103,6 +111,7 @@ def test_another_spelling_of_an_absent_field_is_malformed(message_type, name):
         (Linked, {"_Key": "a1"}),
         (Aliased, {"toll_cents": 40}),
         (Drive | Ferry, WRONG | {"kind": "drive"}),
+        (Billed | Ferry, WRONG | {"invoice": 7}),
         (list[Annotated[Drive | Ferry, Field(discriminator="kind")]], [{"kind": "ferry"}, WRONG | {"kind": "drive"}]),
     ],
 )
@@ -128,6 +137,11 @@ def test_it_is_found_wherever_the_field_is(message_type, content):
         (StrictLeg, {"tollCents": 0}),
         (Drive | Ferry, WRONG | {"kind": "ferry"}),
         (Leg | dict[str, int], WRONG),
+        (Leg | Any, WRONG),
+        (Leg | Ferry | int, 7),
+        (Route, {"ends": []}),
+        (Route, {"ends": 7}),
+        (Wrapped, {"trip": [WRONG]}),
     ],
 )
 def test_a_name_that_hides_no_field_is_accepted(message_type, content):

@@ -26,7 +26,7 @@ class Upload:
         self._chunks = chunks
         self._is_slow = is_slow
         if "transfer-encoding" not in headers:
-            headers = {**headers, "content-length": str(sum(map(len, chunks)))}
+            headers = {"content-length": str(sum(map(len, chunks))), **headers}
         raw = [(name.encode(), value.encode()) for name, value in headers.items()]
         scope = {"type": "http", "method": "POST", "path": "/", "query_string": b"", "headers": raw}
         self.request = Request(scope, self._receive)
@@ -71,6 +71,7 @@ class Route:
         ({}, 4, 4),
         ({}, 5, 0),
         (JSON, 5, 0),
+        ({"content-length": f"{len(CHUNK)}, {len(CHUNK)}"}, 1, 0),
         ({"content-type": "Multipart/Form-Data; boundary=a"}, 4, 4),
         (FORM, 4, 4),
         (FORM, 5, 0),

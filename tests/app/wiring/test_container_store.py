@@ -51,6 +51,15 @@ async def test_a_page_hides_the_marker_of_an_entity():
     assert outcome.result == [{"id": "l-1", "book": "Emma", "member": "ann"}]
 
 
+@pytest.mark.parametrize("limit", [0, 2.5, True])
+async def test_a_limit_that_is_no_positive_integer_is_refused(limit):
+    app = IdempotentApp(database="library")
+    loans = app.container("loans", partition_key="/member")
+
+    with Harness(app), pytest.raises(ValueError, match="must be 1 or more"):
+        await loans.store.find("ann", {}, limit=limit)
+
+
 async def test_an_invalid_cursor_rejects_the_message():
     outcome = await library().send("page", {"clerk": "bob", "after": "junk"})
     assert outcome.reason is Reason.MALFORMED

@@ -223,6 +223,39 @@ async def test_a_call_that_outlives_its_deadline_keeps_the_claim_and_its_ending_
     assert (outcome.result if isinstance(outcome, Processed) else outcome.reason, len(keys)) == (expected, calls)
 
 
+@pytest.mark.parametrize("ending", [NotPerformed("Later."), Refused("No.")], ids=repr)
+async def test_the_late_failure_of_a_repeated_call_leaves_the_first_call_in_doubt(ending):
+    calling, may_end = threading.Event(), threading.Event()
+    errors = [TransientFailure("No response."), ending, Refused("The key was used.")]
+
+    def send(key):
+        if errors[0] is ending:
+            calling.set()
+            may_end.wait(LONG)
+        raise errors.pop(0)
+
+    def handler(message: dict, work):
+        return work.effect("mail", send, request=message)
+
+    clock = SteppedClock()
+    effects = [Effect(name="mail", keys_honoured_for=timedelta(days=1))]
+    consumer = replace(consumer_of(handler, effects=effects), clock=clock)
+    with pytest.raises(TransientFailure):
+        await consumer.consume(delivery(), patience=0)
+    await clock.pass_time(120)
+
+    repeating = asyncio.create_task(consumer.consume(delivery(), patience=0))
+    assert await asyncio.to_thread(calling.wait, LONG)
+    await clock.pass_time(60)
+    with pytest.raises(TransientFailure, match="`deadline` of 30 s"):
+        await repeating
+    may_end.set()
+    await asyncio.wait(consumer.threads._abandoned)
+    await clock.pass_time(120)
+
+    assert (await consumer.consume(delivery(), patience=0)).reason is Reason.UNCERTAIN
+
+
 async def test_an_invocation_that_retries_gets_the_result_of_its_own_overdue_call():
     may_end, keys = threading.Event(), []
 

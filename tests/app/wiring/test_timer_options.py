@@ -49,6 +49,7 @@ def functions(schedule, key="/memberId", **options):
         (DAILY, {"for_each": MEMBER, "key": "/id", "entity_id": "step"}, "marker in each partition"),
         (DAILY, {"for_each": MEMBER, "max_concurrency": 0}, "from 1 to 16"),
         (DAILY, {"for_each": MEMBER, "max_concurrency": 17}, "from 1 to 16"),
+        (DAILY, {"for_each": MEMBER, "max_concurrency": 2.5}, "from 1 to 16"),
         (DAILY, {"max_concurrency": 4}, "without for_each="),
     ],
 )
@@ -65,6 +66,7 @@ def test_a_mistake_is_refused_with_its_remedy(schedule, options, remedy):
         ("0 * * * * *", {"due": due}),
         (NEVER, {"due": due}),
         ("0 0 5 29 2 Mon", {}),
+        (DAILY, {"for_each": MEMBER, "key": ["/club", "/memberId"]}),
         ("0 * * * * *", {"catch_up": False}),
         (DAILY, {"catch_up": False, "for_each": MEMBER}),
         (DAILY, {"catch_up": False, "effects": [Effect(name="charge")]}),
@@ -126,6 +128,7 @@ def app_that_lists(app_settings):
         ({}, {"website_time_zone": {"default": "Europe/Berlin"}}, 1),
         ({}, {"TZ": {"variable": "TZ"}}, 1),
         ({}, {"TZ": {"default": "UTC"}}, 0),
+        ({}, {"Region": {"default": "Europe/Berlin"}}, 0),
         ({"TZ": "Asia/Tokyo"}, {"TZ": {"variable": "TZ", "default": "UTC"}}, 1),
     ],
 )

@@ -146,6 +146,12 @@ def test_a_failure_to_connect_is_no_lost_response(causes):
     assert is_not_performed(caused(NotPerformed("No connection."), *causes))
 
 
+def test_an_exception_that_is_its_own_cause_is_no_lost_response():
+    error = NotPerformed("No connection.")
+    error.__cause__ = error
+    assert is_not_performed(error)
+
+
 @pytest.mark.parametrize("kind", ["async def", "def"])
 @pytest.mark.parametrize(("keeps_cause", "calls", "end"), [(True, 1, "Uncertain"), (False, 2, "Processed")])
 async def test_not_performed_after_a_lost_response_is_in_doubt_unless_raised_from_none(kind, keeps_cause, calls, end):

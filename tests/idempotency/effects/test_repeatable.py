@@ -7,7 +7,7 @@ from functools import partial
 
 import pytest
 
-from shared.idempotency import Effect, Processed, Refused, TransientFailure, Uncertain
+from shared.idempotency import Effect, LikelyMistake, Processed, Refused, TransientFailure, Uncertain
 from tests.support.counter import delivery
 from tests.support.effect_bench import EffectBench, ending, virtual_time
 from tests.support.payments import WorkerDied
@@ -173,6 +173,19 @@ async def test_each_request_of_one_run_gets_its_own_answer():
         return await asyncio.gather(*(work.effect("ask", bench.call(each), request=each) for each in "abc"))
 
     assert await bench.running(handle).consume(delivery()) == Processed(["a", "b", "c"])
+
+
+@pytest.mark.parametrize("prompts", [("a", "a"), ("a", None), (None, "a")], ids=str)
+@virtual_time
+async def test_a_second_call_needs_a_key_unless_its_request_is_known_to_differ(prompts):
+    bench = Model()
+
+    async def handle(_, work):
+        for prompt in prompts:
+            await work.effect("ask", bench.call("answer"), request=prompt)
+
+    with pytest.raises(LikelyMistake, match="twice with the same key"):
+        await bench.running(handle).consume(delivery(), patience=0)
 
 
 @virtual_time

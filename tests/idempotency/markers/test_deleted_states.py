@@ -1,11 +1,13 @@
 """After a latest state is deleted, only a newer version creates it again."""
 
+import json
 from datetime import timedelta
 
 import pytest
 
-from shared.app import IdempotentApp
-from shared.idempotency import Duplicate, LikelyMistake, Processed, Stale, State
+from shared.app import Adapters, IdempotentApp, Runtime
+from shared.idempotency import Delivery, Duplicate, LikelyMistake, Processed, Stale, State
+from shared.stores.memory import MemoryStore
 from shared.testing import Harness
 
 BIG = 2**60
@@ -76,6 +78,38 @@ async def test_a_state_of_an_earlier_release_stays_deleted():
     await harness.seed("people", "acme", {"id": "ada", "version": 5})
     await harness.send("erasures", ACME)
     assert isinstance(await harness.send("profiles", profile(5)), Stale)
+
+
+@pytest.mark.parametrize("fields", [{}, {"version": "draft"}], ids=str)
+async def test_a_document_without_a_numeric_version_leaves_nothing_behind(fields):
+    harness = shop()
+    await harness.seed("people", "acme", {"id": "ada", **fields})
+
+    assert isinstance(await harness.send("erasures", ACME), Processed)
+    assert await harness._sandbox.stores["people"].memory.read("acme", "ada") is None
+
+
+async def test_a_state_stays_deleted_if_another_app_deletes_it():
+    store = MemoryStore("tenant")
+    message = Delivery(source="changes", message_id="m", body=json.dumps(profile(5)).encode())
+
+    def keep(message: dict) -> State:
+        return State({"id": "ada"}, message["revision"])
+
+    async def erase(message: dict, work):
+        await work.get("ada")
+        work.delete("ada")
+
+    async def send_to_new_app(trigger, handler, **options):
+        app = IdempotentApp(database="shop")
+        people = app.container("people", partition_key="/tenant")
+        getattr(app, trigger)("changes", container=people, partition="tenant", **options)(handler)
+        (declared,) = Runtime(app, {}, Adapters(store=lambda _: store)).consumers.values()
+        return await declared.consumer.consume(message)
+
+    await send_to_new_app("on_event_hub", keep, latest_state=True)
+    assert isinstance(await send_to_new_app("on_queue", erase), Processed)
+    assert isinstance(await send_to_new_app("on_event_hub", keep, latest_state=True), Stale)
 
 
 @pytest.mark.parametrize(("days_apart", "outcome"), [(20, Stale), (28, Processed)])

@@ -8,6 +8,7 @@ from pydantic import BaseModel
 
 from shared.app import Adapters, IdempotentApp, Runtime
 from shared.idempotency import Duplicate, Effect, InboxMarker, Processed, Rejected, RetentionWindow, TransientFailure
+from shared.idempotency.storage.store import Replace
 from shared.operations.failed_messages.prediction import Advice, predict
 from shared.testing import Harness
 from tests.support.counter import DAY, delivery, kinds, many
@@ -162,11 +163,19 @@ class Invoice(BaseModel):
     cents: int
 
 
-@pytest.mark.parametrize("trigger", ["on_queue", "on_event_hub"])
-async def test_an_item_that_is_invalid_for_two_months_is_still_a_duplicate_when_it_is_corrected(trigger):
+@pytest.mark.parametrize(
+    ("trigger", "options", "outcome"),
+    [
+        ("on_queue", {}, Duplicate),
+        ("on_event_hub", {}, Duplicate),
+        ("on_queue", {"retention": timedelta(days=28)}, Processed),
+    ],
+    ids=["a queue", "a hub", "a chosen retention"],
+)
+async def test_an_item_that_is_invalid_for_two_months_and_then_corrected(trigger, options, outcome):
     app, common = books()
 
-    @getattr(app, trigger)("invoices", identity="number", **common)
+    @getattr(app, trigger)("invoices", identity="number", **common, **options)
     async def file_invoice(invoice: Invoice, work): ...
 
     harness = Harness(app)
@@ -176,7 +185,33 @@ async def test_an_item_that_is_invalid_for_two_months_is_still_a_duplicate_when_
         await harness.advance(timedelta(days=10))
         assert (await harness.send("invoices", valid | {"cents": "n/a"})).reason == "Malformed"
 
-    assert isinstance(await harness.send("invoices", valid), Duplicate)
+    assert isinstance(await harness.send("invoices", valid), outcome)
+
+
+@pytest.mark.parametrize("cents", [500, "n/a"], ids=["a copy", "an invalid copy"])
+async def test_a_copy_does_not_extend_the_life_of_an_entity(cents):
+    app, common = books()
+
+    @app.on_queue("invoices", identity="number", entity_id="number", **common)
+    async def file_invoice(invoice: Invoice, work):
+        work.create({"id": invoice.number, "ttl": 40 * DAY.seconds})
+
+    harness = Harness(app)
+    for sent in (500, cents):
+        await harness.send("invoices", INVOICE | {"cents": sent})
+        await harness.advance(timedelta(days=21))
+    assert await harness.get("books", "acme", "17") is None
+
+
+async def test_a_marker_without_a_time_to_live_does_not_get_one(inbox):
+    consumer = inbox.consumer(renews=True)
+    await consumer.consume(delivery())
+    stored = await inbox.memory.read("1", f"marker-{inbox.events[-1].key}")
+    await inbox.memory.commit("1", [Replace(stored.id, stored.body, stored.etag)])
+    inbox.clock.advance(QUARTER)
+
+    assert isinstance(await consumer.consume(delivery(attempt=2)), Duplicate)
+    assert (await inbox.memory.read("1", stored.id)).ttl is None
 
 
 async def test_a_batch_of_edited_items_keeps_its_markers(inbox):

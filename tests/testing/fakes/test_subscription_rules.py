@@ -5,7 +5,7 @@ import re
 
 import pytest
 
-from shared import Ignored, Processed, Reason
+from shared import BodyField, Ignored, Processed, Reason
 from shared.app import IdempotentApp, Topology
 from shared.app.infrastructure.rules import NO_SUBJECT
 from shared.testing import Harness
@@ -84,6 +84,14 @@ async def test_any_other_message_without_a_subject_blocks_no_session(message):
 
 async def test_a_session_still_rejects_a_subject_that_no_handler_takes():
     outcome = await billing(sessions=True).send("events/billing", {"owner": "a"}, subject="order.paid", session_id="s")
+
+    assert outcome.reason is Reason.MALFORMED
+
+
+async def test_the_subject_does_not_stand_in_for_a_type_that_subject_from_has_read():
+    harness = billing({"rules": PLACED}, subject_from=BodyField("type"))
+
+    outcome = await harness.send("events", {"owner": "a", "type": "order.paid"}, subject="order.placed")
 
     assert outcome.reason is Reason.MALFORMED
 
