@@ -216,6 +216,14 @@ async def test_a_models_copy_under_another_id_does_not_inherit_its_ttl(ttl, make
         await desk.run(order)
 
 
+async def test_a_ttl_that_a_validator_has_changed_is_the_models():
+    cls = create_model("Token", id=(str, ...), ttl=(Annotated[int, AfterValidator(lambda ttl: min(ttl, 60))], ...))
+    desk = Desk()
+    await desk.seed({"id": "token", "ttl": 600})
+
+    assert (await desk.get("token", cls)).ttl == 60
+
+
 @pytest.mark.parametrize(("state", "expected"), [(int, {"ttl": 600}), (lambda _: None, {})])
 async def test_a_copy_that_states_its_ttl_is_stored(state, expected):
     cls = create_model("Token", id=(str, ...), ttl=(int | None, ...))
@@ -271,3 +279,11 @@ async def test_a_filter_may_name_any_stored_field(path):
     ada = {"firstName": "Ada"}
     await desk.seed({"id": "d", **ada, "mainGuest": ada, "undeclared": {"first_name": "Ada"}})
     assert len(await desk.run(lambda work: work.find({path: "Ada"}, Guest))) == 1
+
+
+async def test_a_filter_may_name_a_stored_field_that_is_also_another_fields_attribute():
+    cls = create_model("Trip", start=(str, Field(alias="origin")), time=(int, Field(alias="start")))
+    desk = Desk()
+    await desk.seed({"id": "d", "origin": "Oslo", "start": 9})
+
+    assert len(await desk.run(lambda work: work.find({"start": 9}, cls))) == 1

@@ -8,7 +8,7 @@ import pytest
 from shared.app import IdempotentApp
 from shared.idempotency import Create, Effect, Processed, Reason, Refused, TransientFailure, Upsert
 from shared.idempotency.documents.fence_document import FENCE
-from shared.idempotency.storage.store import SeparateReads
+from shared.idempotency.storage.store import MAX_DOCUMENTS_PER_READ, SeparateReads
 from shared.testing import Harness, verify
 from tests.idempotency.slow_store import in_slots, slow_bench
 from tests.support.counter import delivery, kinds, many
@@ -43,6 +43,31 @@ async def test_only_a_read_that_no_write_checks_costs_requests(steps, requests, 
     store = race.bench.store
     assert store.requests.total() - store.requests["latest_bookmark"] == requests
     assert (store.commits[-1][-1].id == FENCE) == is_fenced
+
+
+@pytest.mark.parametrize("reads", [MAX_DOCUMENTS_PER_READ - 1, MAX_DOCUMENTS_PER_READ])
+@virtual_time
+async def test_no_request_of_a_check_asks_for_more_documents_than_a_store_takes(reads):
+    race = Race("")
+    sizes = []
+
+    async def read_many(partition, ids, **options):
+        sizes.append(len(ids))
+        return await race.bench.memory.read_many(partition, ids, **options)
+
+    race.bench.faults.read_many = read_many
+    await race.run(", ".join([*(f"view n{number}" for number in range(reads)), "create new"]))
+    assert max(sizes) == MAX_DOCUMENTS_PER_READ
+
+
+@virtual_time
+async def test_a_partition_that_a_unique_key_limits_to_one_document_gets_no_fence():
+    race = Race("")
+    store = race.bench.store
+    store.traits = store.traits._replace(has_unique_partition_key=True)
+
+    await race.run("add absent, create new")
+    assert FENCE not in [operation.id for operation in store.commits[-1]]
 
 
 @virtual_time

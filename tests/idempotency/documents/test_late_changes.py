@@ -120,6 +120,7 @@ class Wallet:
     [
         (lambda card: {"id": "wallet", "cards": [{"front": card}]}, lambda card: assign(card, "tier", "gold")),
         (lambda card: Wallet("wallet", (card,)), lambda card: card.stamps.append(1)),
+        (lambda card: {"id": "wallet", "slot": {"id": [1], "card": card}}, lambda card: card.stamps.append(1)),
         (lambda card: Wallet("wallet", (card,)), lambda card: assign(card, "id", "another")),
     ],
 )
@@ -422,7 +423,15 @@ async def with_one_object(work):
         work.replace(card)
 
 
-@pytest.mark.parametrize("steps", [one_after_another, with_one_object])
+async def with_new_objects(work):
+    await work.get("card")
+    work.replace(CARD | {"tier": "gold"})
+    card = await work.get("card")
+    for stamps in ([1], [1, 1]):
+        work.replace(card | {"stamps": stamps})
+
+
+@pytest.mark.parametrize("steps", [one_after_another, with_one_object, with_new_objects])
 async def test_repeated_updates_of_the_current_copy_all_count(steps):
     harness = harness_for(steps)
     await harness.seed("accounts", "a", CARD)

@@ -51,6 +51,15 @@ async def test_a_document_cannot_hide_by_moving_between_two_results():
 
 
 @virtual_time
+async def test_a_document_that_moves_between_two_queries_is_not_counted_twice():
+    bench = slow_bench(handler=count_subscriptions)
+    await bench.memory.commit("1", status("active"))
+    after_queries(bench, {1: status("pending")})
+
+    assert await bench.consumer().consume(delivery()) == Processed(["pending"])
+
+
+@virtual_time
 async def test_a_document_that_only_the_later_query_has_found_is_noticed():
     async def count_twice(message, work):
         counts = [len(await work.find(where)) for where in ({"status": "active"}, {})]

@@ -1,6 +1,6 @@
 """A skip reports each time that it gives up, and every other time still runs."""
 
-from datetime import UTC, datetime
+from datetime import UTC, datetime, timedelta
 
 import pytest
 
@@ -234,6 +234,99 @@ async def test_a_skip_dismisses_an_earlier_crash_of_due_and_keeps_a_live_lease(l
     assert not skip(progress, FEB, "bob")
     assert skip(progress, FEB).released
     assert (progress.crashed_at, progress.is_running) == (None, lease_ends == JUN)
+
+
+@virtual_time
+async def test_a_retry_in_one_partition_does_not_release_a_held_record():
+    progress = await (await gym_behind("bob")).progress()
+    progress.record.head.account = "original.documents.azure.com"
+
+    assert not retry(progress, "bob").released
+    assert retry(progress).released
+
+
+@virtual_time
+async def test_a_retry_changes_no_step_that_only_waits_for_its_turn():
+    progress = await (await gym_behind("bob")).progress()
+    skip_steps(progress, FEB)
+
+    assert [step.state for step in progress.steps()] == [State.WAITING]
+    assert not retry(progress)
+
+
+@virtual_time
+async def test_a_step_that_was_never_tried_is_not_held_for_its_age():
+    gym = await gym_behind("bob", retention=timedelta(days=70))
+    await gym.operate("skip_steps", FEB)
+
+    await gym.resume(at(6, 20))
+
+    assert await gym.billed("bob") == [MAR, APR, MAY, JUN]
+
+
+async def gym_since_april(before_charge):
+    """Return a gym whose timer started in April, and has run its time in May."""
+    gym = Gym()
+    await gym.join("ann", "bob")
+    gym.before_charge = before_charge
+    await gym.resume(at(4, 10))
+    await gym.fire(MAY)
+    return gym
+
+
+@virtual_time
+async def test_a_firing_for_a_time_before_the_start_leaves_out_a_partition_that_has_skipped_it():
+    gym = await gym_since_april(failing(KeyError))
+    await gym.operate("skip", JUN, "bob")
+
+    await gym.fire(MAR, past_due=True)
+
+    assert (await gym.billed("ann"), await gym.billed("bob")) == ([MAY, MAR], [MAY])
+
+
+@pytest.mark.parametrize(("error", "due"), [(KeyError, MAY), (Refused, FEB)], ids=["later", "rejected"])
+@virtual_time
+async def test_a_firing_for_a_time_before_the_start_waits_for_no_step_that_does_not_hold_it_up(error, due):
+    gym = await gym_since_april(failing(error, "bob", times=[due]))
+
+    for named in (FEB, MAR):
+        await gym.fire(named, past_due=True)
+
+    assert MAR in await gym.billed("bob")
+
+
+@virtual_time
+async def test_a_repeated_firing_does_not_overtake_an_unfinished_step():
+    gym = Gym(for_each=None)
+    gym.before_charge = failing(KeyError, "", times=[FEB])
+
+    for due in (FEB, MAR, MAR):
+        await gym.fire(due)
+
+    assert await gym.billed() == []
+
+
+@virtual_time
+async def test_a_repeated_firing_does_not_run_a_time_whose_marker_has_expired():
+    gym = Gym(for_each=None, retention=timedelta(days=40))
+    await gym.fire(FEB)
+
+    await gym.fire(FEB, past_due=True, now=at(3, 20))
+
+    assert await gym.billed() == [FEB, MAR]
+
+
+@virtual_time
+async def test_without_catch_up_a_newer_time_replaces_a_rejected_step():
+    gym = Gym(catch_up=False)
+    await gym.join("ann")
+    gym.before_charge = failing(Refused, "ann", times=[FEB])
+
+    await gym.fire(FEB)
+    assert await gym.problems() == [("ann", FEB, State.REJECTED)]
+
+    await gym.fire(MAR)
+    assert await gym.problems() == []
 
 
 @virtual_time

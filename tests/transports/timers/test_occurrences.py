@@ -137,6 +137,11 @@ def test_the_time_of_a_firing(seconds: float, request_: func.TimerRequest, due: 
     assert (firing.due, firing.is_named) == (due, is_named)
 
 
+def test_the_host_names_no_time_of_an_interval() -> None:
+    firing = Firing.of(run(NOON + HOUR / 4), Timetable("01:00:00"), NOON + HOUR / 4)
+    assert (firing.due, firing.is_named) == (NOON, False)
+
+
 async def test_catch_up_stops_at_a_failure_and_resumes_there(runs: Runs) -> None:
     missed = [NOON - 3 * HOUR, NOON - 2 * HOUR, NOON - HOUR]
 

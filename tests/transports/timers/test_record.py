@@ -66,6 +66,17 @@ async def test_a_page_that_is_emptied_before_it_is_stored_is_never_written(store
     assert len(documents(store)) == 1
 
 
+@pytest.mark.parametrize(("key", "is_unique"), [("/id", False), ("/memberId", True)])
+@pytest.mark.usefixtures("store")
+async def test_a_partition_that_holds_only_one_document_gets_no_page(key, is_unique):
+    store = MemoryStore(key)
+    store.traits = store.traits._replace(has_unique_partition_key=is_unique)
+
+    await saved(store, ANN, BOB, CY)
+
+    assert [len(partition) for partition in store._partitions.values()] == [1]
+
+
 async def test_an_unchanged_record_is_not_written_again(store):
     record = await saved(store, ANN, BOB)
     etag = record.etag

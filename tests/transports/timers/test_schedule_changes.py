@@ -7,7 +7,7 @@ import pytest
 
 from shared.app import Every
 from shared.idempotency import Refused
-from shared.transports.timers.timetable import Timetable
+from shared.transports.timers.timetable import END_OF_TIME, Timetable
 from tests.support.effect_bench import virtual_time
 from tests.support.gym import Gym, at, failing
 
@@ -44,6 +44,14 @@ async def running(schedule, until, **settings):
             [at(1, 31, 18), at(2, 1, 6), at(2, 1, 18, 30)],
         ),
         ("0 0 2 15 * *", at(2, 10), "0 0 2 5 * *", at(3, 6), [at(3, 5, 2)]),
+        ("0 0 2 1-7 * *", at(2, 1, 12), "0 0 3 1-7 * *", at(2, 3, 12), [at(2, 1, 2), at(2, 2, 3), at(2, 3, 3)]),
+        (
+            "0 10,40 2 * * *",
+            at(2, 1, 2, 15),
+            "0 20,50 2 * * *",
+            at(2, 1, 3),
+            [at(2, 1, 2, minute) for minute in (10, 20, 50)],
+        ),
     ],
     ids=[
         "later in the month",
@@ -58,6 +66,8 @@ async def running(schedule, until, **settings):
         "another first weekday",
         "later in the hour",
         "before the first time",
+        "each day of the first week",
+        "twice an hour",
     ],
 )
 @virtual_time
@@ -241,8 +251,19 @@ async def test_a_host_that_ignores_the_time_zone_causes_no_early_or_second_run()
 
 @pytest.mark.parametrize(
     "arguments",
-    [(timedelta(),), (timedelta(days=-1),), (timedelta.max,), (3600,), (timedelta(days=1), timedelta.min)],
+    [
+        (timedelta(),),
+        (timedelta(days=-1),),
+        (timedelta.max,),
+        (3600,),
+        (timedelta(days=1), timedelta.min),
+        (timedelta(days=1), 3600),
+    ],
 )
 def test_an_absurd_interval_is_refused(arguments):
     with pytest.raises(ValueError, match="ten years"):
         Every(*arguments)
+
+
+def test_a_schedule_that_never_fires_has_no_time_in_a_zone():
+    assert Timetable("0 0 0 30 2 *", BERLIN).after(at(1, 31)) == END_OF_TIME
