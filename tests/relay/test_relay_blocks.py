@@ -2,16 +2,13 @@
 
 from contextlib import suppress
 from itertools import repeat
-from unittest.mock import patch
 
 import pytest
 
 from shared.idempotency import Delete, SendRefusal, TransientFailure
 from shared.operations.stuck_work.outbox import _with_state
-from shared.relay import rounds
 from shared.relay.blocks import _id, in_turn
 from shared.relay.sender import SendingRefused
-from tests.support.earlier_blocks import in_turn_of_0_9
 from tests.support.relaying import IN_LINE, RelayBench
 
 TOO_LARGE = SendingRefused(SendRefusal.TOO_LARGE, "300,000 bytes")
@@ -80,10 +77,6 @@ class Partition(RelayBench):
 @pytest.fixture
 def bench():
     return Partition()
-
-
-def release_0_9():
-    return patch.object(rounds, "in_turn", in_turn_of_0_9)
 
 
 @pytest.mark.parametrize(("failure", "times"), [(BUSY, 3), (DENIED, 30)], ids=["busy broker", "missing role"])
@@ -262,21 +255,9 @@ async def test_in_turn_needs_no_clock_and_writes_only_with_lift(bench, lift):
     assert (await bench.block() != before) is lift
 
 
-@pytest.mark.parametrize("history", HISTORIES)
-async def test_an_upgrade_frees_a_partition_that_was_stuck(bench, history):
-    with release_0_9():
-        await history(bench)
-        bench.refuse_only()
-        await bench.sweep()
-    assert bench.queue.texts == []
-
-    await bench.sweep()
-    assert bench.queue.texts == list("12")
-
-
 async def test_a_block_from_before_an_upgrade_holds_and_ends(bench):
-    with release_0_9():
-        first, *_ = await bench.blocked()
+    """`stored` is the block as 0.9.0 has written it."""
+    first, *_ = await bench.blocked()
     stored = {"id": _id("in-line"), "account": "1", "type": "outbox-wait", "outboxSchema": 2}
     stored |= {"outboxDestination": "in-line", "waitsFor": first.id}
     await bench.feed(await bench.commit("4"))
@@ -288,36 +269,11 @@ async def test_a_block_from_before_an_upgrade_holds_and_ends(bench):
     assert (await bench.block()).body == stored | {"outboxEndedAt": bench.clock.now().timestamp()}
 
 
-async def test_a_rollback_drains_and_deletes_a_block_that_has_ended(bench):
-    first, second, _ = await bench.blocked()
-    await bench.give_up(first)
-    await bench.feed(second)
-    assert "outboxEndedAt" in (await bench.block()).body
-
-    with release_0_9():
-        for text in "45":
-            await bench.feed(await bench.commit(text))
-    assert (bench.queue.texts, await bench.block()) == (list("2345"), None)
-
-
-async def test_a_refusal_during_a_rollback_still_blocks_after_the_return(bench):
-    first = await bench.ended()
-    with release_0_9():
-        await bench.feed(await bench.send_again(first), await bench.commit("5"))
-    await bench.feed(await bench.commit("6", after=120))
-    assert "outboxEndedAt" not in (await bench.block()).body
-    assert await bench.waiting() == list("156")
-
-    bench.refuse_only()
-    await bench.sweep()
-    assert bench.queue.texts == list("234156")
-
-
 async def test_what_a_rollback_held_behind_an_ended_block_is_sent_first_after_the_return(bench):
     first = await bench.ended()
     bench.refuse_only()
-    with release_0_9():
-        await bench.feed(await bench.commit("5", after=120), await bench.send_again(first))
+    await bench.commit("5", after=120)  # The change feed of 0.9.0 has passed both messages without sending them.
+    await bench.send_again(first)
     assert await bench.waiting() == list("51")
 
     await bench.feed(await bench.commit("6"))

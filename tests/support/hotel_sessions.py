@@ -8,13 +8,9 @@ import pytest
 from azure.servicebus import ServiceBusMessage
 
 from shared.idempotency import Create, Delivery, Rejected
-from shared.idempotency.identity.identification import partition_of
-from shared.operations.failed_messages.identification import key_of
 from shared.transports.cloud_events import deliveries_in
 from shared.transports.dead_letter_text import to_dead_letter
 from shared.transports.resubmission import as_first_sent
-from tests.support import one_list_worker
-from tests.support.consumers import changed_consumer
 from tests.support.hotel import booking
 from tests.support.waiting import eventually
 
@@ -44,35 +40,10 @@ async def settle_next(consumer, receiver):
             await receiver.complete_message(message)
 
 
-class OldConsumer:
-    """Runs a consumer's handler as a release that keeps one list for a partition."""
-
-    def __init__(self, consumer):
-        [handler] = consumer.handlers
-
-        async def in_order(message, work):
-            await one_list_worker.keep_in_line(consumer.name, work)
-            return await handler.function(message, work)
-
-        self.name = consumer.name
-        self._consumer = changed_consumer(consumer, handler=in_order, line=None)
-
-    async def consume_all(self, deliveries):
-        consumer = self._consumer
-        outcomes = await consumer.consume_all(deliveries)
-        for delivery, outcome in zip(deliveries, outcomes, strict=True):
-            partition = partition_of(consumer, delivery)
-            key = key_of(consumer, delivery).digest
-            await one_list_worker.record(self.name, consumer.store, partition, key, delivery, outcome, limit=100)
-        return outcomes
-
-
 @asynccontextmanager
-async def working(hotel, queue=QUEUE, *, sessions=("1",), is_old=False):
+async def working(hotel, queue=QUEUE, *, sessions=("1",)):
     """Settle the messages of these sessions."""
     consumer = hotel.services.consumers[queue].consumer
-    if is_old:
-        consumer = OldConsumer(consumer)
 
     async def work(receiver):
         while True:

@@ -92,7 +92,7 @@ async def test_an_outdated_model_cannot_undo_a_write():
 @pytest.mark.parametrize("id", ["", "a#b", "a/b", "x" * 256, "\ud800", "marker-fence"], ids=lambda id: ascii(id[:12]))
 async def test_a_string_that_cannot_be_an_id_is_absent(id):
     async def read(message: dict, work: UnitOfWork) -> list:
-        return [await work.get(id), await work.get(id, Card, for_update=True)]
+        return [await work.get(id), await work.get(id, Card)]
 
     assert (await (await club(read)).send("visits", {"member": "ann"})).result == [None, None]
 

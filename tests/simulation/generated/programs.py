@@ -34,7 +34,7 @@ class Scenario:
     programs: dict[str, tuple[Statement, ...]]
     has_effects: bool
     guarded: bool
-    """Whether every read is `for_update`."""
+    """Whether every read is guarded, as that of a session's document is."""
     stream: bool
     """One ordered batch, instead of independent messages."""
     copies: int

@@ -1,6 +1,6 @@
 """Random handlers, and the scenario in which they run.
 
-No handler passes `for_update=True`, or reads a lock before a query. Choice 0 is always the simplest.
+No handler guards a read, or reads a lock before a query. Choice 0 is always the simplest.
 """
 
 from dataclasses import dataclass

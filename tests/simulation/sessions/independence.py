@@ -10,7 +10,7 @@ from .oracle import require
 from .stored_lists import awaited_in, roster_in
 
 MAY_BLOCK_PARTITION = ContextVar("may block its partition", default=False)
-"""Whether the delivery has no session id, has the partition's, or is on an instance of an old release."""
+"""Whether the delivery has no session id, or has the partition's."""
 
 
 class Independence:
@@ -43,13 +43,13 @@ class Independence:
         if is_blocked and roster_in(documents):
             self._world.reached.add("two kinds of list")
 
-    def check_ending(self, session, reason, delivered_at, *, is_old):
+    def check_ending(self, session, reason, delivered_at):
         """Raise `Violation` if a session without a failure of its own was blocked by another session."""
         partition = self._world.layout.partitions[session]
         is_healthy = session not in self._has_failed and not any(step.fault for step in self._world.steps[session])
         if reason:
             self._has_failed.add(session)
-        if not is_healthy or is_old:
+        if not is_healthy:
             return
 
         if reason == "Blocked":

@@ -32,16 +32,15 @@ REACHED_IF_SHARED = {
     "two kinds of list",
     "a full roster",
     "replayed",
-    "named an old instance",
     "gave up",
 }
 SHARED_SEEDS = [
     *(176, 1000, 1012, 1032, 1053, 1060, 1064, 1073, 1082, 1088, 1107, 1111, 1113, 1114),
     *(1137, 1170, 1185, 1212, 1224, 1227, 1251, 1252, 1271, 1277, 1351, 1356, 1357),
 ]
-"""Together, they cross each layout with each store, and the old release with each time at which it runs."""
+"""Together, they cross each layout with each store."""
 VERSION_SEEDS = [910152, 910168, 910173, 910183, 910204, 910208, 910214, 910224, 910227, 910229, 910240, 910429, 910436]
-"""Together, they have each fault of a version, each store, ten deliveries, and 0.11.0 at each time at which it runs."""
+"""Together, they have each fault of a version, each store, and ten deliveries."""
 REACHED_WITH_VERSIONS = {"replaced a version's body", "several blocked sessions", "killed", "replayed", "opened"}
 WITHOUT_OUTAGES = replace(SEARCH, draw=draw_without_outages)
 EQUAL_IDS = replace(SEARCH, draw=draw_with_equal_ids)
