@@ -242,8 +242,8 @@ async def test_timer_steps(hotel, console, monkeypatch):
 
     visited = await visit(console, monkeypatch, TIMER)
 
-    unlisted = {state for state in State if not visited.shows(f'bad">{state}</span>', "/timers")}
-    assert unlisted == {State.WAITING, State.RUNNING}
+    unlisted = {state for state in State if not visited.shows(f'">{state}</span>', "/timers")}
+    assert unlisted == {State.RUNNING}
 
 
 async def test_problems_of_the_running_app(console, monkeypatch):

@@ -3,6 +3,7 @@
 import asyncio
 import json
 import os
+import re
 import sys
 from importlib import import_module
 from pathlib import Path
@@ -80,6 +81,23 @@ async def test_it_is_a_risk_if_the_handler_itself_reads_the_file(hotel, prod, tm
     ran = await asyncio.to_thread(run_in, tmp_path, "replay", "bookings", "m.jsonl", *WHY, "--settings", prod)
 
     assert (ran.code, await fee(hotel), "FEECENTS" in ran.err) == (2, None, True)
+
+
+async def test_the_advice_works_for_a_target_that_only_the_file_names(hotel, tmp_path):
+    """The hub's namespace makes the target a deployed one. The command never connects to it."""
+    in_file = hotel.cli.settings | {"EventHubConnection__fullyQualifiedNamespace": "prod.invalid"}
+    (tmp_path / "function_app.py").write_text(CODE)
+    (tmp_path / ".env").write_text("".join(f"{name}='{value}'\n" for name, value in in_file.items()))
+    (tmp_path / "m.jsonl").write_text(json.dumps(dated({"messageId": "m", "body": {"room": "1"}})))
+    replay = ("replay", "bookings", "m.jsonl", *WHY)
+
+    refused = await asyncio.to_thread(run_in, tmp_path, *replay)
+    assert (refused.code, await fee(hotel)) == (2, None)
+
+    names, option = re.search(r"export .*\((.+)\), and pass `(.+)`", " ".join(refused.err.split())).groups()
+    exported = {name: in_file[name] for name in names.split(", ")}
+    ran = await asyncio.to_thread(run_in, tmp_path, *replay, option, settings=exported)
+    assert (ran.code, await fee(hotel)) == (0, "250")
 
 
 async def test_a_command_that_runs_no_handler_is_quiet(hotel, prod, tmp_path):

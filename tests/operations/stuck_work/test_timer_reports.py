@@ -6,6 +6,7 @@ import pytest
 
 from shared.operations.stuck_work import timers
 from shared.transports.timers.record import State
+from tests.support.console import console_for
 from tests.support.terminal import WHY, choices
 
 from ..endings.stage import MINUTE
@@ -77,3 +78,35 @@ async def test_the_completed_call_of_a_queued_step_stays_listed(open_gym):
         await progress.save()
 
         assert len((await gym.cli.json("effects", "list", code=1))["items"]) == 1
+
+
+async def test_the_history_calls_only_the_skipped_refusal_given_up(open_gym):
+    async with open_gym(bob="declined") as gym, console_for(gym.services) as console:
+        skipped, kept = await gym.days(2)
+        await command(gym, "skip", "--time", skipped)
+
+        for time, is_given_up in ((skipped, True), (kept, False)):
+            printed = (await gym.cli("explain", f"{time}/bob")).out
+            for shown in (printed, await console.get(f"/history?id={time}/bob")):
+                assert ("given this time up" in shown, "keeps failing" in shown) == (is_given_up, not is_given_up)
+
+
+@pytest.mark.parametrize("action", ["retry", "skip"])
+async def test_queued_steps_stay_listed_until_they_have_run(open_gym, action):
+    """A retry queues the rejected step. A skip of the failing step queues the time behind it."""
+    async with open_gym(bob="refused" if action == "retry" else "bug") as gym, console_for(gym.services) as console:
+        first, second = await gym.days(2)
+        gym.faults.clear()
+        queued = [first, second] if action == "retry" else [second]
+
+        await command(gym, action, *(["--time", first] if action == "skip" else []))
+
+        items = (await gym.cli.json("timers", "list"))["items"]
+        page = await console.get("/timers")
+        assert [item["state"] for item in items] == ["waiting"] * len(queued)
+        assert (page.count('"badge">waiting<'), "Retry…" in page) == (len(queued), False)
+        assert "Nothing needs attention" in await console.get("/")
+
+        await gym.stage.wait(0)
+        assert gym.times_charged("bob") == queued
+        assert (await gym.cli.json("timers", "list"))["items"] == []
