@@ -43,6 +43,8 @@ class Data:
         for file, check in self._checks().items():
             try:
                 check(file)
+            except sqlite3.OperationalError as error:
+                raise PartFailed(f"{file} cannot be opened: {error}.") from error
             except (sqlite3.DatabaseError, ValueError) as error:
                 raise PartFailed(
                     f"{file} is damaged: {error}. Restore it, or delete all data with `dev --empty`."

@@ -183,6 +183,13 @@ def test_emptying_deletes_only_the_files_of_the_services(tmp_path):
     assert not Data(tmp_path).is_used
 
 
+def test_a_file_that_cannot_be_opened_is_not_called_damaged(tmp_path):
+    (tmp_path / "cosmos.sqlite").mkdir()
+
+    with pytest.raises(PartFailed, match=r"cosmos\.sqlite cannot be opened"):
+        Data(tmp_path).check()
+
+
 def a_database(path):
     with closing(sqlite3.connect(path)) as database, database:
         database.execute("CREATE TABLE kept(value)")
