@@ -86,10 +86,10 @@ async def console_with_settings_of_cli(hotel):
         await services.close()
 
 
-async def result_of(console, preview):
+async def result_of(console, preview, accept=()):
     """Confirm an action that shows its progress, and return its last page, whatever its status."""
     address, plan = f"{console.auth.root}/do", value_of("plan", preview)
-    form = {"token": console.auth.form_token, "plan": plan, "why": "Checked."}
+    form = {"token": console.auth.form_token, "plan": plan, "why": "Checked.", "accept": accept}
     await console.client.post(address, data=form, headers={"Origin": str(console.client.make_url("/").origin())})
 
     async def last_page():

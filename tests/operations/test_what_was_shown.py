@@ -27,7 +27,7 @@ NOT_DONE = ("effects", "resolve", "m", "charge", "--not-done", *WHY)
 def ask(hotel, tmp_path, monkeypatch):
     """Run a command as a person who says yes only after `meanwhile` has run, and no to a further question."""
 
-    async def asking(*words, meanwhile):
+    async def asking(*words, meanwhile, app=None):
         loop = asyncio.get_running_loop()
 
         questions = count()
@@ -41,7 +41,7 @@ def ask(hotel, tmp_path, monkeypatch):
         select_azd_environment(tmp_path, hotel.cli.settings)
         monkeypatch.setattr(operating, "is_interactive", lambda _: True)
         monkeypatch.setattr(operating, "confirmed", confirmed)
-        return await run(*APP_OPTION, *words)
+        return await run(*(("--app", app) if app else APP_OPTION), *words)
 
     return asking
 
