@@ -2,10 +2,11 @@
 
 import asyncio
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
+from dataclasses import replace
 from typing import Any
 
-from ..operations.changes.driver import Attempt, Change, Preview, apply, preview
+from ..operations.changes.driver import Attempt, Change, Preview, Row, apply, preview
 from ..operations.errors import ServiceUnavailable
 from ..operations.failed_messages.results import remarks_on
 from ..operations.message_ids import listed
@@ -68,12 +69,20 @@ def print_causes(operator: Operator, attempt: Attempt[Any]) -> None:
         operator.out.paragraph(f"{count:,} \N{MULTIPLICATION SIGN} ", text)
 
 
+def print_rows(operator: Operator, rows: Sequence[Row], *, with_diffs: bool) -> None:
+    for row in rows if with_diffs else ():
+        for line in row.diff:
+            operator.out.line(line)
+    if rows:
+        cells = [(row.name, listed(row.partitions), row.outcome, row.detail) for row in rows]
+        operator.out.table(("name", "partition", "outcome", "detail"), cells, optional="partition")
+
+
 def _print_preview(operator: Operator, previewed: Attempt[Any]) -> None:
     out = operator.out
     rows = sorted(previewed.rows, key=lambda row: not row.changes)
-    cells = [(row.name, row.message_id or "", listed(row.partitions), row.outcome, row.detail) for row in rows]
-    if cells:
-        out.table(("name", "message id", "partition", "outcome", "detail"), cells[:_ROWS_SHOWN], optional="message id")
+    named = [replace(row, name=f"{row.name} ({row.message_id})") if row.message_id else row for row in rows]
+    print_rows(operator, named[:_ROWS_SHOWN], with_diffs=True)
     out.line(previewed.summary or f"Selected: {tally(Counter(row.outcome for row in rows)) or 'nothing'}.")
 
     print_causes(operator, previewed)

@@ -64,9 +64,9 @@ def _content_of(chosen: web.FileField) -> bytes:
     return content
 
 
-def filters_of(values: Mapping[str, object]) -> dict[str, str]:
+def filters_of(values: Mapping[str, str]) -> dict[str, str]:
     """Read the message filters from a query string or form. An empty filter matches every message."""
-    return {name: str(values.get(name, "")).strip() for name in (*_FILTERS, "settled")}
+    return {name: values.get(name, "").strip() for name in (*_FILTERS, "settled")}
 
 
 def page_number(query: Mapping[str, str]) -> int:
@@ -101,11 +101,11 @@ def choices_of(form: Mapping[str, str], *, with_filters: bool, with_edits: bool)
     return {label: form[name].strip() for name, label in labels.items() if form.get(name, "").strip()}
 
 
-def edit_of(form: Mapping[str, object]) -> Edit:
+def edit_of(form: Mapping[str, str]) -> Edit:
     """Read the operator's changes to a message from a form, ignoring empty fields. Raises `InvalidRequest`."""
 
     def entries(field: str) -> list[str]:
-        return [line.strip() for line in _lines(str(form.get(field, ""))).split("\n") if line.strip()]
+        return [line.strip() for line in _lines(form.get(field, "")).split("\n") if line.strip()]
 
     properties = {}
     for line in entries("properties"):
@@ -115,9 +115,9 @@ def edit_of(form: Mapping[str, object]) -> Edit:
         properties[name.strip()] = value.strip()
     return Edit(
         body=_edited_body(form),
-        new_id=str(form.get("new_id", "")).strip() or None,
-        partition_key=str(form.get("partition_key", "")).strip() or None,
-        subject=str(form.get("subject", "")).strip() or None,
+        new_id=form.get("new_id", "").strip() or None,
+        partition_key=form.get("partition_key", "").strip() or None,
+        subject=form.get("subject", "").strip() or None,
         properties=properties,
         remove_properties=tuple(entries("remove_properties")),
     )
@@ -144,9 +144,9 @@ class EditableBody:
         return cls(text, None if "\0" in text else _digest(text))
 
 
-def _edited_body(form: Mapping[str, object]) -> bytes | None:
+def _edited_body(form: Mapping[str, str]) -> bytes | None:
     """Return the body that the operator has typed or chosen, or None if it is unchanged."""
-    text = str(form.get("body", ""))
+    text = form.get("body", "")
     is_typed = "body" in form and _digest(text) != form.get("digest")
     if "encoded_body" not in form:
         return _lines(text).encode() if is_typed else None
@@ -154,7 +154,7 @@ def _edited_body(form: Mapping[str, object]) -> bytes | None:
     if is_typed:
         raise InvalidRequest("The body was edited, and a file was chosen too. Keep only one of them.")
     try:
-        return base64.urlsafe_b64decode(str(form["encoded_body"]))
+        return base64.urlsafe_b64decode(form["encoded_body"])
     except ValueError:
         raise InvalidRequest("The chosen file did not arrive intact. Choose it again.") from None
 

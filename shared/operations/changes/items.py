@@ -204,7 +204,7 @@ class Release:
         operation = resolving(services, owner, None)
         stopped = {item.name: item for item in await once_keys.find(services)}
         earlier_try = EarlierTry(services, operation.verb, operation.parameters)
-        await earlier_try.note(attempt.audit and attempt.audit.why, attempt.gaps, left=stopped)
+        await earlier_try.note(attempt.audit.why if attempt.audit else None, attempt.gaps, left=stopped)
 
         listed = [item.name for item in once_release.stopped_by(list(stopped.values()), owner, self.time)]
         names = list(attempt.confirmed.changes) if attempt.confirmed else listed[:MAX_NAMES]

@@ -40,16 +40,19 @@ class ChangeMessages:
 
     async def run(self, attempt: Attempt[Result]) -> None:
         selection, confirmed = self.selection, attempt.confirmed
-        if self.is_listed and confirmed:
-            selection = Selection(names=frozenset(confirmed.versions))
         source = source_for(attempt.services, self.section, selection)
         work = self._work(source, attempt)
 
-        if isinstance(source, PoisonMessages):
+        if confirmed:
+            # A poison queue is gone through by age only if it was too long for the preview.
+            is_whole_queue = isinstance(source, PoisonMessages) and not (selection.names or confirmed.left_out)
+            if confirmed.versions and (self.is_listed or is_whole_queue):
+                selection = Selection(names=frozenset(confirmed.versions))
+        elif isinstance(source, PoisonMessages):
             if not (selection.names or attempt.audit):
                 visible = await source.find(Selection(), Gaps())
                 attempt.left_out = source.count - len(visible)
-        elif self.is_listed and not confirmed:
+        elif self.is_listed:
             await _preview_first_part(work, selection, attempt)
             return
 
@@ -93,19 +96,16 @@ async def _preview_first_part(work: Discard | Resubmission, selection: Selection
         raise attempt.gaps.errors.pop(0)
     await require_one_partition(work.source, selection, messages)
 
-    results: list[Result] = []
+    report = _reporter(attempt, messages, len(messages))
     for some in batched(messages, _MAX_LISTED):
-        await work.run(some, results.append)
-        changing = [index for index, result in enumerate(results) if result.outcome.removes]
+        await work.run(some, report)
+        changing = [index for index, row in enumerate(attempt.rows) if row.changes]
         if len(changing) >= _MAX_LISTED:
-            del results[changing[_MAX_LISTED - 1] + 1 :]
+            del attempt.rows[changing[_MAX_LISTED - 1] + 1 :]
             break
 
-    names = {result.name for result in results}
-    attempt.left_out = len(messages) - len(names)
-    report = _reporter(attempt, [message for message in messages if message.name in names], len(names))
-    for result in results:
-        report(result)
+    attempt.seen = {row.name: attempt.seen[row.name] for row in attempt.rows}
+    attempt.left_out = len(messages) - len(attempt.rows)
 
 
 def _reporter(attempt: Attempt[Result], messages: Sequence[FailedMessage], total: int) -> Report:

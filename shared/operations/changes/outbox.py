@@ -31,7 +31,7 @@ class SendAll:
             attempt.report_finished(await earlier_try.finished(previewed - left))
             total = len(previewed) - len(attempt.rows)
         else:
-            await earlier_try.note(attempt.audit and attempt.audit.why, gaps, left=left)
+            await earlier_try.note(attempt.audit.why if attempt.audit else None, gaps, left=left)
             total = len(items)
         if self.skipped:
             gaps.note(outbox_backlog.skipped_note(self.skipped))
