@@ -78,3 +78,14 @@ async def test_a_preview_and_a_result_open_again_without_their_forms(hotel, cons
 
     assert "1 discarded" in result
     assert len(await find_actions(hotel.services)) == 1
+
+
+async def test_a_form_that_was_never_previewed_cannot_be_confirmed(hotel, console):
+    await hotel.deliver(booking("1", fault="Unaccounted"), "m")
+    origin = {"Origin": str(console.client.make_url("/").origin())}
+    form = {"token": console.auth.form_token, "name": "m"}
+    response = await console.client.post(f"{console.auth.root}/effects/close", data=form, headers=origin)
+
+    await console.post("/do", 409, plan=response.url.query["plan"], why="From the address bar.")
+
+    assert await find_actions(hotel.services) == []

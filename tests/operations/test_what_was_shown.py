@@ -25,9 +25,13 @@ NOT_DONE = ("effects", "resolve", "m", "charge", "--not-done", *WHY)
 
 @pytest.fixture
 def ask(hotel, tmp_path, monkeypatch):
+    return asking(hotel, tmp_path, monkeypatch)
+
+
+def asking(hotel, tmp_path, monkeypatch):
     """Run a command as a person who says yes only after `meanwhile` has run, and no to a further question."""
 
-    async def asking(*words, meanwhile, app=None):
+    async def run_and_answer(*words, meanwhile, app=None):
         loop = asyncio.get_running_loop()
 
         questions = count()
@@ -43,7 +47,7 @@ def ask(hotel, tmp_path, monkeypatch):
         monkeypatch.setattr(operating, "confirmed", confirmed)
         return await run(*(("--app", app) if app else APP_OPTION), *words)
 
-    return asking
+    return run_and_answer
 
 
 async def in_doubt_again(hotel):

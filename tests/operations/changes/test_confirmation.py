@@ -4,6 +4,7 @@ Each example leaves some items for an operator, previews a change, and lets some
 The audit trail, in which every change is recorded before it is made, tells which items the confirmation has touched.
 """
 
+import asyncio
 import random
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
@@ -19,8 +20,11 @@ from shared.transports.timers.record import Record
 from tests.console.backlog import APP, app, wash
 from tests.console.test_console_coverage import parameters_by_command
 from tests.operations.environment.test_exported_connections import clean_shell  # noqa: F401
+from tests.operations.failed_messages.test_poison_queues import POISON, shop  # noqa: F401
+from tests.operations.failed_messages.test_reopened_events import post
+from tests.operations.stuck_work.test_relist import CLAIMS
 from tests.operations.test_lost_connections import result_of
-from tests.operations.test_what_was_shown import ask  # noqa: F401
+from tests.operations.test_what_was_shown import ask, asking  # noqa: F401
 from tests.support.console import console_for
 from tests.support.hotel import booking
 from tests.support.hotel_failures import reject
@@ -62,7 +66,8 @@ async def dead_letter(hotel, item, again):
 async def parked_event(hotel, item, again):
     if again:
         await hotel.cli.json("parked", "discard", item.id, *COLLEAGUE)
-    return await hotel.park(booking(item.room), item.id)
+    await post(hotel, booking(item.room, fault="Refused"), item.id)
+    return item.id
 
 
 async def call_in_doubt(hotel, item, again):
@@ -176,7 +181,7 @@ SITUATIONS = [
 def test_every_change_has_an_example():
     changing = {name for name, options in parameters_by_command().items() if {"--why", "--dry-run"} <= options.keys()}
     without_preview = {"replay"}  # It changes no listed item.
-    with_own_test = {"effects relist"}  # Only version 0.1.0 can add an item.
+    with_own_test = {"effects relist"}
 
     assert changing - without_preview - with_own_test == {operation.command for operation in OPERATIONS}
 
@@ -223,3 +228,30 @@ async def test_a_confirmation_changes_only_what_it_showed(hotel, ask, request, o
         assert changed == set(shown)
     else:
         assert changed <= set(shown) - {affected}
+
+
+async def test_an_answer_relists_no_claim_that_was_not_shown(hotel, ask):  # noqa: F811
+    async def store_old_claim(room="ambiguous"):
+        claim = CLAIMS[room]
+        await hotel.rooms.commit(room, [Create(claim["id"], claim, ttl=claim["ttl"])])
+
+    await store_old_claim("charged")
+
+    ran = await ask("effects", "relist", "--why", WHY, meanwhile=store_old_claim, app=APP)
+
+    assert "this is the new preview" in ran.err
+    assert await find_actions(hotel.services) == []
+
+
+@pytest.mark.parametrize("count", [2, 33], ids=["all shown", "too many to show"])
+async def test_an_answer_covers_a_poison_queue_but_for_later_messages(shop, tmp_path, monkeypatch, count):  # noqa: F811
+    shop.poison(*range(count))
+
+    async def fail_later():
+        await asyncio.sleep(2)  # The queue keeps its times in whole seconds.
+        shop.poison(count)
+
+    words = ("dead-letters", "discard", "--consumer", POISON, "--why", WHY)
+    await asking(shop, tmp_path, monkeypatch)(*words, meanwhile=fail_later, app="label_shop:app")
+
+    assert shop.length() == 1
