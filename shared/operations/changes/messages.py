@@ -57,9 +57,9 @@ class ChangeMessages:
             return
 
         repair = Repair(work, selection, attempt.gaps, attempt.shown)
+        report = _reporter(attempt, await repair.select(), repair.total)
         if confirmed and not selection.names:
             repair.waited = timedelta(seconds=time.time() - confirmed.at)
-        report = _reporter(attempt, await repair.select(), repair.total)
         try:
             if not await repair.run(report):
                 attempt.is_unfinished = True

@@ -248,7 +248,7 @@ async def test_an_answer_covers_a_poison_queue_but_for_later_messages(shop, tmp_
     shop.poison(*range(count))
 
     async def fail_later():
-        await asyncio.sleep(2)  # The queue keeps its times in whole seconds.
+        await asyncio.sleep(5)  # Times are in whole seconds, and the command connects before it reads the clock.
         shop.poison(count)
 
     words = ("dead-letters", "discard", "--consumer", POISON, "--why", WHY)
