@@ -16,7 +16,7 @@ from azure.storage.blob import ContainerClient
 
 from shared.app import IdempotentApp, Runtime
 from shared.app.wiring.purging import purge_copies
-from shared.idempotency import TransientFailure
+from shared.idempotency import Occurrence, State, TransientFailure
 from shared.idempotency.descriptions.description import Description
 from shared.operations.audit import originals
 from shared.operations.audit.trail import Audit, Failure, Subject, find_actions
@@ -124,6 +124,24 @@ async def test_only_settled_content_is_purged_and_only_after_the_retention(hotel
     assert "purged" in (await hotel.cli.json("parked", "show", small, "--body", code=2))["error"]
     assert "purged" in (await hotel.cli.json("audit", "show", large, code=2))["error"]
     assert (await hotel.cli("explain", "large")).code == 0
+
+
+@pytest.mark.usefixtures("blobs")
+async def test_neither_a_timer_nor_a_latest_state_keeps_copies_longer(hotel, azurite):
+    app = app_with("moves")
+    rooms = app.container("rooms", partition_key="/room")
+
+    @app.on_timer("0 0 2 * * *", name="nightly", container=rooms, retention=timedelta(days=1000))
+    async def nightly(occurrence: Occurrence, work) -> None: ...
+
+    @app.on_event_hub("states", container=rooms, partition="room", latest_state=True)
+    def keep(message: dict) -> State: ...
+
+    await discarded(hotel, SMALL, "small", "moves")
+    forget_retentions(azurite)
+    await purge_as(app, hotel, days_later=29)
+
+    assert left(azurite)[0] == 0
 
 
 async def test_an_interrupted_purge_leaves_nothing_unreadable_and_the_next_one_finishes(

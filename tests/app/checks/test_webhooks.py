@@ -49,3 +49,7 @@ def test_a_harness_sees_the_default_of_a_plain_app():
 
     with pytest.raises(DeclarationError, match="The webhook is anonymous"):
         Harness(app)
+
+
+def test_a_webhook_that_reads_headers_need_not_say_what_they_mean():
+    assert with_webhook(IdempotentApp(database="shop", strict=True), headers=["X-Event"]).get_functions()

@@ -382,6 +382,19 @@ async def test_a_document_that_was_invalid_can_be_updated_but_gets_no_further_er
     assert "shelf" in await refusal(desk.run(lambda work: move(work, -2)))
 
 
+async def test_a_closed_model_is_read_although_its_computed_field_is_stored_under_an_alias():
+    class Bill(BaseModel, extra="forbid"):
+        id: str
+
+        @computed_field(alias="grandTotal")
+        def total(self) -> int:
+            return 1
+
+    desk = Desk()
+    await desk.create(Bill(id="d"))
+    assert await desk.get("d", Bill) == Bill(id="d")
+
+
 async def test_a_late_item_of_the_messages_own_list_is_checked():
     app = IdempotentApp(database="shop")
     order = create_model("Order", id=(str, ...), deposits=(list[Deposit], ...))
@@ -484,6 +497,15 @@ class Skipping(BaseModel):
     ages: Annotated[dict[str, int], AfterValidator(lambda ages: dict([*ages.items()][1:]))] = {}
 
 
+class Hound(BaseModel):
+    name: str = "Rex"
+    breed: str = "beagle"
+
+
+class Basket(BaseModel):
+    pet: Animal | Hound = Field(union_mode="left_to_right")
+
+
 class Vault(BaseModel):
     pin: Revealed
     notes: Any = None
@@ -501,6 +523,7 @@ class Vault(BaseModel):
         (Kennel(pets=[Animal(), Dog()]), "Kennel.pets holds a subclass"),
         (Envelope(details={"kennel": Kennel(pets=[Dog()])}), "Kennel.pets holds a subclass"),
         (Entry(change=Correction(cents=5)), "Entry.change would be read back as another class"),
+        (Basket(pet=Hound()), "Basket.pet would be read back as another class"),
         (Fee(cents=5), "Fee.cents would be read back as its default"),
         (Doubling(cents=5), "Doubling.cents would change each time"),
         (Swapped(), "Swapped.a would change each time"),
@@ -518,8 +541,8 @@ def test_an_error_names_the_class_the_field_and_the_fault(model, start):
     [
         Login(),
         Login(pin=""),
-        Vault(pin="4711"),
-        Vault(pin=""),
+        Vault(pin="4711", notes=("read back as a list",)),
+        Vault(pin="", notes=("read back as a list",)),
         Envelope(details={"origin": Point(1)}),
         Entry(change=Correction(cents=-5)),
         Fee(),

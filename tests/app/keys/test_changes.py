@@ -4,7 +4,7 @@ from itertools import product
 
 import pytest
 
-from shared import Duplicate, Effect, Ignore, Include
+from shared import Duplicate, Effect, Ignore, Include, State
 from shared.app import Adapters, IdempotentApp, Runtime
 from shared.app.keys.changes import compare_keys
 from shared.app.keys.records import key_records
@@ -107,3 +107,16 @@ def app_with_once(**options):
 )
 def test_a_once_function_may_only_gain_or_lose_a_fingerprint(before, after, parts):
     assert changed_parts(app_with_once(**before), app_with_once(**after)) == parts
+
+
+def test_a_latest_state_may_get_another_source_because_it_has_no_keys():
+    def app_on(hub):
+        app = IdempotentApp(database="bank")
+        accounts = app.container("accounts", partition_key="/account")
+
+        @app.on_event_hub(hub, name="balances", container=accounts, partition="account", latest_state=True)
+        def keep(message: dict) -> State: ...
+
+        return app
+
+    assert changed_parts(app_on("old"), app_on("new")) == []

@@ -603,6 +603,20 @@ def test_rules_that_disagree_with_the_handlers_fail_a_strict_app(labels, selecto
         Harness(app)
 
 
+@pytest.mark.parametrize(
+    ("labels", "options"),
+    [
+        (["Other"], {"subject": "Fee", "subject_from": BodyField("type")}),
+        ([], {"subject": "Fee", "subject_from": SystemProperty("subject")}),
+        (["Fee"], {"subject": "Fee", "subject_from": BodyField("type"), "ignore": "Debug*"}),
+        (["Fee"], {"ignore": "Debug*"}),
+    ],
+    ids=["the type is elsewhere", "no rule", "a pattern for a type elsewhere", "a pattern without subject="],
+)
+def test_rules_that_do_not_come_from_the_handlers_are_accepted(labels, options):
+    assert declare(new_app(topology=rules(*labels)), deposited, "subscription", **options).get_functions()
+
+
 def test_a_setting_that_disables_a_handler_by_its_own_name_is_logged(monkeypatch, caplog):
     monkeypatch.setenv("AzureWebJobs.withdrawn.Disabled", "true")
 

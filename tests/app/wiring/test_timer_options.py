@@ -51,6 +51,7 @@ def functions(schedule, key="/memberId", **options):
         (DAILY, {"for_each": MEMBER, "max_concurrency": 17}, "from 1 to 16"),
         (DAILY, {"for_each": MEMBER, "max_concurrency": 2.5}, "from 1 to 16"),
         (DAILY, {"max_concurrency": 4}, "without for_each="),
+        (DAILY, {"key": "/floor:number"}, "one field for each path"),
     ],
 )
 def test_a_mistake_is_refused_with_its_remedy(schedule, options, remedy):
