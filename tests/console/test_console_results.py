@@ -5,6 +5,7 @@
 from azure.servicebus import ServiceBusMessage
 from azure.servicebus.aio import ServiceBusReceiver
 
+from shared.console.previews import SavedPreviews
 from shared.operations.audit.trail import find_actions
 from tests.operations.failed_messages.test_poison_queues import POISON, shop  # noqa: F401
 from tests.operations.test_lost_connections import drop_broker_at
@@ -89,3 +90,15 @@ async def test_a_form_that_was_never_previewed_cannot_be_confirmed(hotel, consol
     await console.post("/do", 409, plan=response.url.query["plan"], why="From the address bar.")
 
     assert await find_actions(hotel.services) == []
+
+
+async def test_a_saved_preview_is_confirmed_by_the_next_console_process(hotel, tmp_path_factory):
+    await dead_letters(hotel, 2)
+    folder = tmp_path_factory.mktemp("previews")
+    async with console_for(hotel.services, previews=SavedPreviews(folder)) as first:
+        preview = await first.post("/dead-letters/discard", name="bookings:1")
+
+    async with console_for(hotel.services, previews=SavedPreviews(folder)) as second:
+        await second.confirm(preview)
+
+    assert hotel.counts() == (0, 1)

@@ -190,7 +190,7 @@ ROWS = [
     Row(parked, "POST /parked/resubmit", "1 resubmitted", takes_ids=False),
     Row(parked, "POST /parked/discard", "1 discarded", takes_ids=False),
     Row(blocked, "POST /sessions/repair", "1 resubmitted. The session is open."),
-    Row(blocked, "POST /sessions/unblock", "1 unblocked"),
+    Row(blocked, "POST /sessions/unblock", "1 no longer awaited"),
     Row(in_doubt, "POST /effects/resolve", "1 resolved"),
     Row(unaccounted, "POST /effects/lift", "1 allowed to run again"),
     Row(unaccounted, "POST /effects/close", "1 closed"),

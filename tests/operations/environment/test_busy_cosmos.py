@@ -122,7 +122,7 @@ CONSOLE_ROWS = [
     (parked, "POST /parked/resubmit", "1 resubmitted", 1, 0),
     (parked, "POST /parked/discard", "1 discarded", 0, 0),
     (blocked, "POST /sessions/repair", "3 resubmitted. The session is open.", 0, 0),
-    (blocked, "POST /sessions/unblock", "1 unblocked", 1, 0),
+    (blocked, "POST /sessions/unblock", "1 no longer awaited", 1, 0),
     (in_doubt, "POST /effects/resolve", "1 resolved", 1, 0),
     (unaccounted, "POST /effects/lift", "1 allowed to run again", 1, 0),
     (unaccounted, "POST /effects/close", "1 closed", 1, 0),
