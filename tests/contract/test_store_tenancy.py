@@ -268,5 +268,10 @@ async def test_a_resource_neither_forges_nor_overwrites_a_document_of_the_librar
     assert (forged, overwritten) == (400, 400)
 
 
+async def test_a_resource_shows_no_document_of_the_library(shop):
+    await fill(shop)
+    assert (await shop.request("GET", f"items/{line_id('steps')}", None))[0] == 404
+
+
 async def test_a_resource_shows_no_marker_whatever_its_own_rule_for_ids(shop):
     assert (await shop.request("PUT", f"items/marker-{uuid4().hex}", {}))[0] == 404

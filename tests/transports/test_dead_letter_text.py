@@ -45,6 +45,8 @@ def test_a_code_of_a_later_release_gets_no_special_treatment():
         ("Refused", "No. [idempotency {]"),
         ("Refused", "No. [idempotency [1]]"),
         ("Refused", 'No. [idempotency {"code":7}]'),
+        ("Refused", 'No. [idempotency {"code":"LateVersionZero"}.'),
+        ("Refused", '{"code":"LateVersionZero"}]'),
     ],
 )
 def test_a_description_that_the_library_did_not_write_is_shown_whole(reason, stored):

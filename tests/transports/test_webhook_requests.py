@@ -185,3 +185,13 @@ async def test_a_parked_event_is_processed_under_its_first_identity(body):
     assert await fixed.consumer.consume_all(parked_deliveries(fixed.webhook(), parked.delivery)) == [Processed(None)]
     await fixed.post(request(body))
     assert (len(fixed.processed), fixed.parked) == (1, {})
+
+
+@pytest.mark.parametrize(("options", "is_split"), [({}, True), ({"identity": lambda _: "all"}, False)])
+async def test_an_array_of_event_grid_is_split_unless_the_consumer_has_its_own_identity(options, is_split):
+    events = [GRID, GRID | {"id": "h"}]
+    receiver = Receiver(**options)
+
+    await receiver.post(request(events))
+
+    assert [delivery.body for delivery in receiver.processed] == ([b"{}"] * 2 if is_split else [encoded(events)])

@@ -75,6 +75,7 @@ async def test_a_resource_with_a_numeric_partition_key_requires_a_matching_numer
     container = app.container("c", partition_key="/floor:number")
     app.resource("floors/{id}", name="floor", container=container, model=Room, writable=True)
     harness = Harness(app)
-    responses = [await harness.request("PUT", f"floors/{id}", {"code": "a", "floor": 7}) for id in "78x"]
-    assert [response.status_code for response in responses] == [201, 400, 404]
+    ids = ["7", "8", "x", "7.0"]
+    responses = [await harness.request("PUT", f"floors/{id}", {"code": "a", "floor": 7}) for id in ids]
+    assert [response.status_code for response in responses] == [201, 400, 404, 404]
     assert await harness.get("c", 7, "7") == {"id": "7", "code": "a", "floor": 7}

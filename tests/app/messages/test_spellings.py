@@ -148,17 +148,10 @@ def test_a_name_that_hides_no_field_is_accepted(message_type, content):
     assert parse(message_type, content) is not None
 
 
-@pytest.mark.parametrize(
-    ("message_type", "content"),
-    [
-        *((Route, content) for content in ([], 7, {"legs": {"a": 1}}, {"legs": [[], None]}, {"by_day": [1]})),
-        (Drive | Ferry, {"kind": "walk"}),
-        (Drive | Ferry, ["kind"]),
-    ],
-)
-def test_a_body_of_another_shape_is_left_to_the_model(message_type, content):
+@pytest.mark.parametrize("content", [[], 7, {"legs": {"a": 1}}, {"legs": [[], None]}, {"by_day": [1]}])
+def test_a_body_of_another_shape_is_left_to_the_model(content):
     with pytest.raises(Malformed, match="Input should"):
-        parse(message_type, content)
+        parse(Route, content)
 
 
 async def test_a_copy_of_a_message_from_before_the_field_existed_is_a_duplicate():

@@ -48,6 +48,8 @@ class Mailing:
                     address = await work.get("address")
                 case ["find"]:
                     [address] = await work.find({"id": "address"})
+                case ["find", id]:
+                    [address] = await work.find({"id": id}) or [address]
                 case ["view", id]:
                     await work.get(id)
                 case ["rewrite"]:
@@ -94,6 +96,13 @@ async def test_no_call_is_made_on_an_outdated_read(read, call):
     mailing = Mailing(f"{read}, other, {call}, upsert log", MOVED)
     assert await mailing.run() == Processed("Rome")
     assert set(mailing.mails) == {"Rome"}
+
+
+@virtual_time
+async def test_no_call_is_made_on_an_outdated_query_that_has_found_nothing():
+    mailing = Mailing("find forwarding, other, mail, upsert log", Upsert("forwarding", {"city": "Rome"}))
+    assert await mailing.run() == Processed("Rome")
+    assert mailing.mails == ["Rome"]
 
 
 @pytest.mark.parametrize(

@@ -50,11 +50,13 @@ async def test_a_document_cannot_hide_by_moving_between_two_results():
     assert await bench.consumer().consume(delivery()) == Processed(["active"])
 
 
+@pytest.mark.parametrize("id", list("abcde"))
 @virtual_time
-async def test_a_document_that_moves_between_two_queries_is_not_counted_twice():
+async def test_a_document_that_moves_between_two_queries_is_not_counted_twice(id):
+    """A check that compared only one of the two versions would notice the move for some ids, by chance."""
     bench = slow_bench(handler=count_subscriptions)
-    await bench.memory.commit("1", status("active"))
-    after_queries(bench, {1: status("pending")})
+    await bench.memory.commit("1", status("active", id))
+    after_queries(bench, {1: status("pending", id)})
 
     assert await bench.consumer().consume(delivery()) == Processed(["pending"])
 

@@ -182,3 +182,16 @@ async def test_a_state_is_stale_if_no_record_describes_the_stored_version(inbox,
     await inbox.memory.commit("nl", [Upsert("tea", {"id": "tea", "cents": 350, "version": 2} | record)])
 
     assert isinstance(await consumer.consume(delivery({"revision": 2, "cents": 350})), Stale)
+
+
+async def test_a_state_without_a_subject_is_repeated_by_a_copy_with_one():
+    app = IdempotentApp(database="shop")
+    runs = count()
+
+    @app.on_event_hub("states", container=app.container("things", partition_key="/p"), partition="p", latest_state=True)
+    def keep(message: dict) -> State:
+        return State({"id": "thing", "run": next(runs)}, 5)
+
+    harness = Harness(app)
+    outcomes = [await harness.send("states", {"p": "a"}, subject=subject) for subject in (None, "Saved")]
+    assert kinds(outcomes) == [Processed, Stale]

@@ -338,6 +338,10 @@ async def test_a_sql_filter_is_a_risk(bank):
     assert len(await bank.exported("large", "--accept-risk", "wrong-item")) == 4
 
 
+def test_a_subscription_without_listed_rules_gets_every_message():
+    assert is_selected(Subscription(), outgoing(subject="Opened")) is True
+
+
 @pytest.mark.parametrize(("subject", "expected"), [("Opened", None), ("Closed", False)])
 def test_a_rule_with_an_action_leaves_its_messages_undecided(subject, expected):
     """The local broker cannot run an action."""
