@@ -4,6 +4,7 @@ from collections import defaultdict
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, field, replace
 from enum import StrEnum
+from typing import Protocol
 
 from ..audit.earlier_try import FINISHED_EARLIER
 from ..risks import RiskKind, kinds_of
@@ -91,7 +92,15 @@ type Report = Callable[[Result], None]
 """A callback that receives each message's result. After an error, a message without a result is unchanged."""
 
 
-def remarks_on(results: Iterable[Result]) -> list[str]:
+class Remarked(Protocol):
+    @property
+    def name(self) -> str: ...
+
+    @property
+    def remarks(self) -> Sequence[str]: ...
+
+
+def remarks_on(results: Iterable[Remarked]) -> list[str]:
     """Return one line for each remark, which names the messages that it applies to."""
     names = defaultdict[str, list[str]](list)
     for result in results:
