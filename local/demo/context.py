@@ -28,14 +28,20 @@ class Backlog(NamedTuple):
 
 
 @dataclass(frozen=True, slots=True)
-class Context:
+class BareContext:
+    """What a scenario can use before the sample's stack has started."""
+
+    logs: Path
+
+
+@dataclass(frozen=True, slots=True)
+class Context(BareContext):
     stack: Stack
     topology: Topology
     progress: Progress
     database: DatabaseProxy
     bus: Bus
     kills: Kills
-    logs: Path
     charge_held: asyncio.Event = field(default_factory=asyncio.Event)
     """Set once the provider withholds its response. The outage follows, so that the two waits overlap."""
     orders_placed: asyncio.Event = field(default_factory=asyncio.Event)

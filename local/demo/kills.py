@@ -15,7 +15,7 @@ type Action = Callable[[], Awaitable[None]]
 type Moment = Literal["before", "after"]
 """Whether the worker dies before or after the database applies a commit."""
 
-POLL_SECONDS = 0.05
+POLL_SECONDS = 0.1
 
 
 def moment_of(kill: int) -> Moment:

@@ -2,9 +2,14 @@
 
 from abc import ABC, abstractmethod
 
-from .context import Context
+from local.stack.launcher import ROOT, WITHOUT_CERTIFICATES
+
+from .context import BareContext, Context
 from .evidence import Evidence
 from .report import Report
+
+STANDALONE_SETTINGS = {"PYTHONPATH": str(ROOT), **WITHOUT_CERTIFICATES}
+"""For the apps of the `Standalone` scenarios, which call only local services."""
 
 
 class Scenario(ABC):
@@ -29,3 +34,11 @@ class Scenario(ABC):
     @abstractmethod
     def check(self, evidence: Evidence) -> Report:
         """Compare the results with the plan. This is called only after a run that finished."""
+
+
+class Standalone(Scenario):
+    """A scenario that has its own app and stack. It begins at once, and does not wait for the sample's stack."""
+
+    @abstractmethod
+    async def run(self, context: BareContext) -> None:
+        """Start the stack, send everything, and keep what `check` needs."""

@@ -21,6 +21,8 @@ EXPORT_SECONDS = 2
 POLL_SECONDS = 0.5
 TRACED_ORDERS = 20
 """Roughly how many orders keep their trace in a run that is not verbose."""
+UNUSED_INSTRUMENTATIONS = "azure_sdk,django,fastapi,flask,httpx,httpx2,psycopg2,requests,urllib,urllib3"
+"""Loading the one for FastAPI alone takes a quarter of each worker's start."""
 
 
 def reduced_settings(orders: int) -> dict[str, str]:
@@ -28,6 +30,7 @@ def reduced_settings(orders: int) -> dict[str, str]:
     return {
         "IDEMPOTENCY_LOG_EVERY_EVENT": "false",
         "PYTHON_APPLICATIONINSIGHTS_LOGGER_NAME": "idempotency",
+        "OTEL_PYTHON_DISABLED_INSTRUMENTATIONS": UNUSED_INSTRUMENTATIONS,
         "OTEL_TRACES_SAMPLER": "microsoft.fixed_percentage",
         "OTEL_TRACES_SAMPLER_ARG": str(min(1.0, TRACED_ORDERS / orders)),
     }

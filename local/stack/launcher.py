@@ -1,5 +1,6 @@
 """Starts parts one by one and remembers them, so that they end in the reverse order."""
 
+import os
 import socket
 import sys
 from collections.abc import Awaitable, Callable, Mapping, Sequence
@@ -16,6 +17,8 @@ PACKAGE = __name__.removesuffix(".stack.launcher")
 """`local` in a checkout, `idempotent_consumers.local` when installed."""
 ROOT = Path(__file__).parents[2 + PACKAGE.count(".")]
 """The checkout or site-packages, from which parts are started as modules."""
+WITHOUT_CERTIFICATES = {"SSL_CERT_FILE": os.devnull}
+"""For a process that opens no TLS connection. Importing aiohttp would parse the machine's certificates twice."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -28,8 +31,6 @@ class Launcher:
     """For control calls."""
     logs: Path
     """The folder that the parts' output goes to."""
-    told: Callable[[str], None] = lambda _: None
-    """Is given the name of each part once it listens."""
     parts: list[Part] = field(default_factory=list)
     """Started so far."""
 
@@ -39,16 +40,16 @@ class Launcher:
         arguments: Sequence[str],
         announcement: str,
         ports: Sequence[int],
-        environment: Mapping[str, str] | None = None,
+        environment: Mapping[str, str] = WITHOUT_CERTIFICATES,
     ) -> list[int]:
         """Start a part and wait until it listens; answer its real ports. Raises PartFailed.
 
         `announcement` is a pattern of the line that tells the ports; `ports` are those asked for, 0 for a free one;
-        `environment` is added to this process's own.
+        `environment` is added to this process's own. Its default suits a stand-in.
         """
         for port in filter(None, ports):
             require_free(port, name)
-        part = await Part.start(Command(name, arguments, announcement, ROOT, environment or {}), self.logs)
+        part = await Part.start(Command(name, arguments, announcement, ROOT, environment), self.logs)
         self.exits.push_async_callback(part.stop)
         try:
             ports_told = (await part.announced()).groups()
@@ -56,7 +57,6 @@ class Launcher:
             await part.stop()
             raise
         self.parts.append(part)
-        self.told(name)
         return [int(port) for port in ports_told]
 
     async def stop(self, name: str) -> None:

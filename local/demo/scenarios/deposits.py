@@ -14,15 +14,14 @@ from azure.servicebus import ServiceBusMessage
 from azure.servicebus.aio import ServiceBusClient, ServiceBusSender
 
 from local.stack import Stack
-from local.stack.launcher import ROOT
 
-from ..context import Context
+from ..context import BareContext
 from ..database import cosmos_client
 from ..evidence import Evidence
 from ..messages import encode
 from ..parameters import Parameters
 from ..report import Report, Row, Summary, lost_and_doubled
-from ..scenario import Scenario
+from ..scenario import STANDALONE_SETTINGS, Standalone
 from ..waiting import deadline, until, until_idle, while_running
 
 APP = Path(__file__).parent.with_name("deposits_app")
@@ -53,7 +52,7 @@ HEALTHY = [Deposit(f"healthy-{n}", f"healthy-{n % 25}") for n in range(100)]
 BUSY = [Deposit(f"busy-{n}", "busy") for n in range(160)]
 
 
-class Deposits(Scenario):
+class Deposits(Standalone):
     name = "Failing handlers, busy key"
     ledger_key = "deposits"
     description = (
@@ -67,12 +66,13 @@ class Deposits(Scenario):
         self.sent = self.completed = self.dead_lettered = 0
         self.balances: Counter[str] = Counter()
 
-    async def run(self, context: Context) -> None:
+    async def run(self, context: BareContext) -> None:
         async with (
             Stack.running(
                 app_dir=APP,
+                without=("event-hubs", "payments"),
                 topology=APP / "topology.json",
-                settings={"PYTHONPATH": str(ROOT)},
+                settings=STANDALONE_SETTINGS,
                 logs=context.logs / QUEUE,
             ) as stack,
             cosmos_client(stack.cosmos.connection_string) as cosmos,

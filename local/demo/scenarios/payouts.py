@@ -22,16 +22,16 @@ from azure.servicebus import ServiceBusMessage
 from azure.servicebus.aio import ServiceBusClient, ServiceBusSender
 
 from local.stack import Stack
-from local.stack.launcher import ROOT, module
+from local.stack.launcher import module
 
-from ..context import Context
+from ..context import BareContext
 from ..database import cosmos_client
 from ..evidence import Evidence
 from ..kills import Moment, hold_commit
 from ..messages import encode
 from ..parameters import Parameters
 from ..report import Report, Row, Summary, lost_and_doubled
-from ..scenario import Scenario
+from ..scenario import STANDALONE_SETTINGS, Standalone
 from ..waiting import Stalled, deadline, until, while_running
 
 APP = Path(__file__).parent.with_name("payouts_app")
@@ -48,7 +48,7 @@ RESUBMITTED = 1
 """The command sends no copy of the payout that was made."""
 
 
-class Payouts(Scenario):
+class Payouts(Standalone):
     name = "Payouts (@app.once)"
     ledger_key = "payouts"
     description = f"{len(HEALTHY)} payouts are made; then their worker is killed during {len(INTERRUPTED)} more."
@@ -59,13 +59,14 @@ class Payouts(Scenario):
         self.sent = self.completed = self.dead_lettered = self.stopped = 0
         self.transfers: Counter[str] = Counter()
 
-    async def run(self, context: Context) -> None:
+    async def run(self, context: BareContext) -> None:
         async with (
             Stack.running(
                 app_dir=APP,
                 azurite=True,
+                without=("event-hubs", "payments"),
                 topology=APP / "topology.json",
-                settings={"PYTHONPATH": str(ROOT)},
+                settings=STANDALONE_SETTINGS,
                 logs=context.logs / QUEUE,
             ) as stack,
             cosmos_client(stack.cosmos.connection_string) as cosmos,
@@ -158,7 +159,7 @@ async def _command(settings: Path, *arguments: str) -> Any:
     """Run `idempotent-consumers` in the app's folder, and return its JSON output."""
     name = " ".join(arguments[:2])
     command = module("shared.cli", "--settings", str(settings), "--json", *arguments)
-    environment = os.environ | {"PYTHONPATH": str(ROOT)}
+    environment = os.environ | STANDALONE_SETTINGS
     process = await asyncio.create_subprocess_exec(*command, cwd=APP, env=environment, stdout=PIPE, stderr=PIPE)
 
     try:

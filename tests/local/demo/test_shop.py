@@ -34,7 +34,7 @@ def test_with_only_the_queue_and_the_hub_the_run_names_what_to_use_instead(tmp_p
 
     output, error = capsys.readouterr()
     assert code == 1
-    assert output == ""
+    assert [line for line in output.splitlines() if not line.endswith("Waiting for function_app.py")] == []
     assert "needs the whole shop" in error
     assert "the function charge_payment" in error
     assert "`idempotent-consumers dev`" in error

@@ -3,7 +3,7 @@
 import asyncio
 import socket
 import sys
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager
 from pathlib import Path
 
@@ -19,10 +19,10 @@ SAYS_READY = "print('ready on', 4711, flush=True); import time; time.sleep(600)"
 
 
 @asynccontextmanager
-async def launching(logs: Path, told: Callable[[str], None] = lambda _: None) -> AsyncIterator[Launcher]:
+async def launching(logs: Path) -> AsyncIterator[Launcher]:
     """A launcher whose parts end with the block."""
     async with AsyncExitStack() as exits:
-        yield Launcher(exits, await exits.enter_async_context(aiohttp.ClientSession()), logs, told)
+        yield Launcher(exits, await exits.enter_async_context(aiohttp.ClientSession()), logs)
 
 
 def python(program: str) -> list[str]:
@@ -31,11 +31,9 @@ def python(program: str) -> list[str]:
 
 
 async def test_a_part_is_ready_when_it_says_where_it_listens(tmp_path: Path) -> None:
-    """The ports it tells are those that count, not those asked for; whoever waits for it is told its name."""
-    ready: list[str] = []
-    async with launching(tmp_path, ready.append) as launcher:
+    """The ports it tells are those that count, not those asked for."""
+    async with launching(tmp_path) as launcher:
         assert await launcher.launch("clock", python(SAYS_READY), r"ready on (\d+)", [0]) == [4711]
-    assert ready == ["clock"]
 
 
 async def test_a_part_that_fails_is_quoted(tmp_path: Path) -> None:

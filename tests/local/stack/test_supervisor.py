@@ -12,6 +12,7 @@ from azure.servicebus import ServiceBusMessage
 from azure.servicebus.aio import ServiceBusClient
 
 from local.stack import EMULATOR_KEY, ControlFailed, PartFailed, Stack
+from local.stack.supervisor import Services
 
 DEADLINE_SECONDS = 60.0
 """For a busy machine, not an expectation."""
@@ -66,6 +67,22 @@ async def test_an_app_is_led_to_the_services_and_its_worker_can_be_killed(app: P
         assert successor.worker_pid != killed.worker_pid
         assert successor.functions == ("setting",)
         assert await read_setting(stack, "Colour") == "green"
+
+
+async def test_only_the_needed_services_start_and_they_are_prepared_before_the_host(app: Path, tmp_path: Path) -> None:
+    logs = tmp_path / "logs"
+    started_before = []
+
+    async def prepare(_: Services) -> None:
+        started_before.extend(log.stem for log in logs.iterdir())
+
+    without = ("service-bus", "event-hubs", "payments")
+    async with Stack.running(app_dir=app, without=without, prepare=prepare, logs=logs) as stack:
+        assert started_before == ["cosmos"]
+        assert [part.name for part in stack.parts] == ["cosmos", "host"]
+        assert await read_setting(stack, "ServiceBusConnection") == ""
+        with pytest.raises(LookupError, match="without Event Hubs"):
+            _ = stack.event_hubs
 
 
 async def test_an_app_that_cannot_be_loaded_is_quoted(app: Path, tmp_path: Path) -> None:
