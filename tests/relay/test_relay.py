@@ -6,7 +6,7 @@ from itertools import repeat
 
 import pytest
 
-from shared.idempotency import Doubtful, OutboxSent, RelayRetrying, TransientFailure
+from shared.idempotency import Doubtful, OutboxSent, RelayRetrying, TransientFailure, Unsent
 from shared.relay.outlet import Outlet
 from tests.support.faulty_store import FaultyStore
 from tests.support.relaying import EVENTS, RelayBench, ScriptedSender, down
@@ -196,6 +196,50 @@ async def test_a_retried_page_skips_messages_that_are_already_marked(bench: Rela
     await bench.relay().relay(entries[:2])
     await bench.relay().relay(entries, repeated=True)
     assert bench.senders["events"].texts == ["a", "b", "c"]
+
+
+async def half_sent_page(bench: RelayBench, partitions: int, messages_in_each: int) -> list[Unsent]:
+    """Return a page that is seven minutes old. Every second message has been sent."""
+    page = []
+    for account in map(str, range(partitions)):
+        page += await bench.publish(*(f"{account}/{number}" for number in range(messages_in_each)), account=account)
+
+    await bench.relay().relay(page[::2])
+    bench.clock.advance(420)
+    return page
+
+
+@pytest.mark.parametrize(
+    ("partitions", "messages_in_each", "reads"),
+    [
+        (100, 1, ["read_across"]),
+        (2, 1, ["read_across"]),
+        (25, 4, ["read_across"]),
+        (101, 1, ["read_across"] * 2),
+        (1, 40, ["read_many"]),
+    ],
+)
+async def test_a_late_page_is_read_with_one_query(
+    bench: RelayBench, partitions: int, messages_in_each: int, reads: list[str]
+) -> None:
+    page = await half_sent_page(bench, partitions, messages_in_each)
+    store = FaultyStore(bench.memory)
+
+    await bench.relay(store=store).relay(page)
+
+    assert [call for call in store.calls if call != "commit"] == reads
+    assert len(bench.senders["events"].texts) == len(set(bench.senders["events"].texts)) == len(page)
+
+
+async def test_after_a_throttled_query_each_read_is_retried_on_its_own(bench: RelayBench) -> None:
+    page = await half_sent_page(bench, 100, 1)
+    store = FaultyStore(bench.memory)
+    store.on_read = [TransientFailure("status 429", retry_after=0.05)] * 4
+
+    await bench.relay(store=store).relay(page)
+
+    assert (store.calls.count("read_across"), store.calls.count("read")) == (1, 100 + 3)
+    assert len(bench.senders["events"].texts) == len(set(bench.senders["events"].texts)) == len(page)
 
 
 async def test_an_old_page_skips_messages_that_the_sweep_has_sent(bench: RelayBench) -> None:

@@ -98,6 +98,9 @@ class Relay:
         database = self._outbox.database
         return database.read(partition, ids, database.latest(partition))
 
+    async def read_across(self, places):
+        return {place: found for place in places if (found := await self.read(*place))}
+
     async def latest_bookmark(self, partition):
         return None
 

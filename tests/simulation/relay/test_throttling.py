@@ -33,13 +33,26 @@ async def test_a_throttled_request_is_the_only_one_that_is_repeated(function, ac
     async with Deployment(**destination) as app:
         await app.produce(number % accounts for number in range(300))
         await asyncio.sleep(age)
-        throttle_a_share(app, 0.6, 0.05)
+        # A page's shared query always fails here, so that each partition is read on its own.
+        app.database.throttle = lambda kind, *_: 0.05 if kind == "read_across" or app.random.random() < 0.6 else 0
         app.start(getattr(app, function)(app.worker()))
         await asyncio.sleep(10)
 
     assert (app.published, app.broker.arrived.total(), app.failed_rounds) == (300, 300, 0)
     assert {kind: app.database.requests[kind] for kind in requests} == requests
     assert all(app.database.throttled[kind] for kind in requests)
+
+
+@virtual_time
+async def test_a_relay_that_is_behind_reads_a_hundred_messages_with_one_query():
+    async with Deployment() as app:
+        await app.produce(range(300))
+        await asyncio.sleep(LATE)
+        app.start(app.feed(app.worker()))
+        await asyncio.sleep(10)
+
+    assert (app.published, app.broker.arrived.total()) == (300, 300)
+    assert [app.database.requests[kind] for kind in ("read_across", "read", "read_many")] == [3, 0, 0]
 
 
 @virtual_time
