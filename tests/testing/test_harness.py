@@ -24,6 +24,8 @@ from idempotent_consumers.app import Topology
 from idempotent_consumers.testing import Harness, LikelyMistakeWarning
 from pydantic import BaseModel
 
+from shared.stores.memory import MemoryStore
+
 from .apps import add, bank, body, cloud_event, deposit, queue_app, real_call
 
 
@@ -34,6 +36,51 @@ async def test_copies_are_duplicates_until_the_marker_expires():
     assert await harness.documents("accounts") == [{"id": "balance", "account": "a", "cents": 5}]
     await harness.advance(timedelta(days=400))
     assert await harness.send("in", body(), message_id="m1") == Processed(10)
+
+
+@pytest.fixture
+def visited(monkeypatch):
+    """The ids of the documents that the stores in memory look at."""
+    ids = []
+    unexpired = MemoryStore._unexpired
+
+    def visit(store, documents, id):
+        ids.append(id)
+        return unexpired(store, documents, id)
+
+    monkeypatch.setattr(MemoryStore, "_unexpired", visit)
+    return ids
+
+
+async def test_a_message_that_uses_find_costs_the_same_however_many_markers_there_are(visited):
+    async def handler(message: dict, work):
+        await work.find({"type": "limit"})
+        await deposit(message, work)
+
+    harness = Harness(queue_app(handler))
+    costs = []
+    for _ in range(30):
+        visited.clear()
+        assert isinstance(await harness.send("in", body()), Processed)
+        costs.append(len(visited))
+
+    assert costs[-1] == costs[5]
+
+
+async def test_get_reads_only_its_document(visited):
+    async def handler(message: dict, work):
+        work.create({"id": f"entry-{message['cents']}"})
+
+    harness = Harness(queue_app(handler))
+    for cents in range(1, 10):
+        await harness.send("in", {"account": "a", "cents": cents})
+    visited.clear()
+
+    assert await harness.get("accounts", "a", "entry-7") == {"id": "entry-7", "account": "a"}
+    assert visited == ["entry-7"]
+    for missing in ("entry-0", "", "a/b", 7, ["entry-7"]):
+        assert await harness.get("accounts", "a", missing) is None
+    assert await harness.get("accounts", "b", "entry-7") is None
 
 
 async def test_harnesses_share_nothing():

@@ -27,7 +27,7 @@ class Run:
 
     def get(self, container: str | Container, partition: object, id: str) -> Any:
         """Return a document as a dict, or None if it does not exist."""
-        return next((each for each in self.documents(container, partition) if each["id"] == id), None)
+        return self._sandbox.document(container, partition, id)
 
     def documents(self, container: str | Container, partition: object = None) -> list[dict[str, Any]]:
         """Return the documents of a container or of one partition. Markers and other internal ones are left out."""
