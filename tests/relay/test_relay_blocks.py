@@ -158,6 +158,41 @@ async def test_a_message_that_is_requeued_after_the_end_holds_nothing_back(bench
     assert bench.queue.texts == list("2345")
 
 
+async def given_up_in_turn(bench):
+    """Return the parked messages 1 and 2. The block still names 2."""
+    bench.refuse_only("1", "2")
+    page = [await bench.commit(text) for text in "12"]
+    for entry in page:
+        await bench.feed(entry)
+        await bench.give_up(entry)
+    return page
+
+
+async def test_requeued_messages_keep_their_order_although_the_last_is_still_awaited(bench):
+    page = await given_up_in_turn(bench)
+    bench.refuse_only()
+    await bench.feed(*[await bench.send_again(entry) for entry in page])
+    assert bench.queue.texts == list("12")
+
+
+async def test_a_requeued_message_does_not_pass_one_that_is_refused_again(bench):
+    first, second = await given_up_in_turn(bench)
+    await bench.feed(await bench.send_again(second))
+    bench.refuse_only("2")
+    await bench.feed(await bench.send_again(first))
+    assert bench.queue.texts == []
+
+
+async def test_a_requeued_message_of_another_partition_ends_no_wait(bench):
+    first, *_ = await bench.blocked()
+    await bench.give_up(first)
+    (other,) = await bench.publish("other", account="2", to=IN_LINE.name)
+    await bench.edit(other, without="type", type="outbox", stagedAt=other.staged_at.isoformat())
+    bench.refuse_only()
+    await bench.feed(await bench.send_again(first), await bench.unsent("2", other.id))
+    assert bench.queue.texts == ["1", "other"]
+
+
 # Each of these leaves message 1 awaited, although message 2 is unsent and has an earlier time.
 
 

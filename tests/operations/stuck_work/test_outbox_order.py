@@ -110,7 +110,7 @@ async def test_a_message_that_is_given_up_while_it_is_queued_again_keeps_its_pla
     assert await outage.parked() == outage.published
 
 
-@pytest.mark.parametrize("when_refused", [WhenRefused.PARK])
+@pytest.mark.parametrize("when_refused", list(WhenRefused))
 @pytest.mark.parametrize("seed", range(3))
 async def test_no_sequence_of_actions_changes_the_order(hotel, when_refused, seed):
     generator = random.Random(seed)  # noqa: S311
