@@ -30,7 +30,7 @@ class Change:
     steps: Sequence[Step] = ()
     """The affected steps, as they were before."""
     behind: Sequence[Behind] = ()
-    """The times that were given up while they waited behind those steps."""
+    """The times that were given up while they waited behind a step."""
     first: datetime | None = None
     """The first time that was given up before it had begun."""
     released: bool = False
@@ -41,7 +41,7 @@ class Change:
     """Whether `skip` has given up a step that is running. That does not stop it."""
 
     def __bool__(self) -> bool:
-        return bool(self.steps or self.first or self.released)
+        return bool(self.steps or self.behind or self.first or self.released)
 
 
 def skip(progress: Progress, until: datetime, partition: str | None = None, *, catch_up: bool = True) -> Change:
@@ -73,13 +73,25 @@ def skip(progress: Progress, until: datetime, partition: str | None = None, *, c
 
 
 def skip_steps(progress: Progress, due: datetime, partition: str | None = None, *, catch_up: bool = True) -> Change:
-    """Give up the unfinished steps of one time, in one partition or in all. Every other time still runs."""
-    steps = [step for step in progress.steps(partition) if step.due == due]
-    change = Change(steps, is_running=any(map(progress.is_step_running, steps)))
+    """Give up one time where it is unfinished or waits behind a step, in one partition or in all.
+
+    Every other time still runs.
+    """
+    unfinished = progress.steps(partition)
+    steps = [step for step in unfinished if step.due == due]
+    waiting = {
+        each.partition for each in times_behind(progress, unfinished, due, catch_up=catch_up) if each.last == due
+    }
+    holding = [step for step in unfinished if step.holds_up and step.partition in waiting]
+    behind = [Behind(step.partition, due, due, 1) for step in holding]
+    change = Change(steps, behind, is_running=any(map(progress.is_step_running, steps)))
 
     cursor = progress.record.head.cursor
-    if cursor and any(not step.partition for step in steps):
+    if cursor and any(not step.partition for step in (*steps, *holding)):
         cursor.skip(due)  # Without `for_each=`, a repeated firing would run the time again.
+    for step in holding:
+        stored = progress.record.find(step.partition, step.due) or step  # It may be running, and must then stay so.
+        progress.record.replace(stored, stored.but(skipped=(*stored.skipped, due)))
     _remove(progress, steps, due, catch_up=catch_up)
     return change
 
@@ -120,8 +132,11 @@ def times_behind(progress: Progress, steps: Sequence[Step], until: datetime, *, 
         end = len(times)
         if times and not cursor.begun_after(times[-1] - SECOND, step.partition):
             end -= 1  # The run has not reached this partition yet.
-        if start < end:
-            yield Behind(step.partition, times[start], times[end - 1], end - start)
+        left: Sequence[int] = range(start, end)
+        if step.skipped:
+            left = [index for index in left if times[index] not in step.skipped]
+        if left:
+            yield Behind(step.partition, times[left[0]], times[left[-1]], len(left))
 
 
 def _remove(progress: Progress, steps: Sequence[Step], until: datetime, *, catch_up: bool) -> None:

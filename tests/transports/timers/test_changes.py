@@ -1,6 +1,7 @@
 """A skip reports each time that it gives up, and every other time still runs."""
 
 from datetime import UTC, datetime, timedelta
+from itertools import permutations
 
 import pytest
 
@@ -55,7 +56,9 @@ async def test_a_skip_before_a_step_changes_nothing():
     etag = (await gym.progress()).etag
 
     assert not await gym.operate("skip", at(1, 31), "bob")
-    assert not await gym.operate("skip_steps", MAR)
+    assert not await gym.operate("skip_steps", at(3, 15))
+    assert not await gym.operate("skip_steps", MAR, "ann")
+    assert not await gym.operate("skip_steps", MAY)
     assert (await gym.progress()).etag == etag
 
 
@@ -147,6 +150,76 @@ async def test_skipping_one_time_lets_the_times_behind_it_run():
 
     assert await gym.billed("bob") == [MAR, APR, MAY]
     assert await gym.billed("ann") == [FEB, MAR, APR, MAY]
+
+
+@pytest.mark.parametrize("skipped", [times for count in (1, 2, 3) for times in permutations([FEB, MAR, APR], count)])
+@virtual_time
+async def test_single_times_are_skipped_in_any_order_and_all_others_run(skipped):
+    gym = await gym_behind("ann", "bob")
+
+    for due in skipped:
+        change = await gym.operate("skip_steps", due, "bob")
+        assert [*(step.due for step in change.steps), *(behind.first for behind in change.behind)] == [due]
+        assert not await gym.operate("skip_steps", due, "bob")
+    await gym.fire(MAY)
+
+    assert await gym.billed("bob") == [due for due in (FEB, MAR, APR, MAY) if due not in skipped]
+    assert await gym.billed("ann") == [FEB, MAR, APR, MAY]
+
+
+@pytest.mark.parametrize("failure", [KeyError, Refused])
+@virtual_time
+async def test_a_skipped_time_stays_skipped_while_the_steps_before_it_fail(failure):
+    gym = await gym_behind("bob")
+    await gym.operate("skip_steps", APR)
+    gym.before_charge = failing(failure, "bob", times=[MAR])
+    await gym.fire(MAY)
+
+    gym.before_charge = failing(KeyError)
+    await gym.operate("retry")
+    await gym.fire(JUN)
+
+    assert sorted(await gym.billed("bob")) == [FEB, MAR, MAY, JUN]
+
+
+@virtual_time
+async def test_a_time_is_skipped_behind_a_step_that_is_running():
+    gym = await gym_behind("bob")
+
+    async def skip_meanwhile(occurrence):
+        if occurrence.due == FEB:
+            assert not (await gym.operate("skip_steps", MAR)).is_running
+
+    gym.before_charge = skip_meanwhile
+    await gym.resume(at(4, 2))
+
+    assert await gym.billed("bob") == [FEB, APR]
+
+
+@virtual_time
+async def test_an_older_copy_of_a_step_does_not_undo_a_skip():
+    progress = await (await gym_behind("bob")).progress()
+    [before] = progress.steps()
+    skip_steps(progress, MAR)
+
+    progress.record.replace(before, before.but(tries=0))
+
+    assert list(times_behind(progress, progress.steps(), APR, catch_up=True)) == [Behind("bob", APR, APR, 1)]
+
+
+@virtual_time
+async def test_a_repeated_firing_does_not_run_a_time_that_was_skipped_behind_a_step():
+    gym = Gym(for_each=None)
+    gym.before_charge = failing(KeyError, "")
+    for due in (FEB, MAR):
+        await gym.fire(due)
+    gym.before_charge = failing(KeyError)
+
+    await gym.operate("skip_steps", MAR)
+    await gym.resume(at(3, 2))
+    await gym.fire(MAR)
+
+    assert await gym.billed() == [FEB]
 
 
 @virtual_time
