@@ -138,7 +138,7 @@ CASES += [(row, state) for row in ROWS if row.reads_failed_messages for state in
 
 def test_every_command_has_a_row():
     required = set()
-    for name in COMMANDS.keys() - {"dev", "console"}:
+    for name in COMMANDS.keys() - {"dev", "advance", "console"}:
         command = import_module(f"shared.cli.{name.replace('-', '_')}").command
         required |= {f"{name} {subcommand}" for subcommand in getattr(command, "commands", ())} or {name}
 

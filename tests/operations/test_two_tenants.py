@@ -201,7 +201,8 @@ ROWS = [
     Row(rejected_step, "POST /timers/retry", "Queued to run: 1 ", takes_ids=False),
 ]
 SELECT_NO_STORED_ITEM = {
-    *("init", "dev", "send", "replay", "topology", "doctor", "completion", "console", "status", "documents put"),
+    *("init", "dev", "advance", "send", "replay", "topology", "doctor", "completion", "console", "status"),
+    "documents put",
     *("effects list", "effects relist", "sessions list", "outbox list", "outbox export", "timers list"),
     *("GET /", "GET /queued", "GET /effects", "GET /sessions", "GET /outbox", "GET /style.css", "POST /documents"),
 }

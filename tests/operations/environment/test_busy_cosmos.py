@@ -141,7 +141,7 @@ JOB_ROWS = [
     (rejected_step, "POST /timers/skip", "Given up: 1 ", 1, 0),
     (rejected_step, "POST /timers/retry", "Queued to run: 1 ", 1, 0),
 ]
-WITHOUT_COSMOS = {"init", "dev", "send", "topology", "dead-letters list", "parked list", "completion"}
+WITHOUT_COSMOS = {"init", "dev", "advance", "send", "topology", "dead-letters list", "parked list", "completion"}
 DOCUMENT = json.dumps({"id": "price", "room": "1"})
 
 
