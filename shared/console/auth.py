@@ -56,16 +56,7 @@ class Auth:
 
     @web.middleware
     async def guard(self, request: web.Request, handler: Handler) -> web.StreamResponse:
-        """Middleware that rejects unauthenticated requests, and adds the security headers."""
-        try:
-            response = await self._authenticate(request, handler)
-        except web.HTTPException as refusal:
-            refusal.headers.update(_HEADERS)
-            raise
-        response.headers.update(_HEADERS)
-        return response
-
-    async def _authenticate(self, request: web.Request, handler: Handler) -> web.StreamResponse:
+        """Middleware that rejects unauthenticated requests."""
         own_port = request.transport.get_extra_info("sockname")[1] if request.transport else 0
         port = self.dev_port or own_port
         if request.host not in (f"127.0.0.1:{port}", f"localhost:{port}"):  # prevents DNS rebinding
@@ -91,6 +82,10 @@ class Auth:
             if not _same(str((await request.post()).get("token", "")), self.form_token):
                 raise web.HTTPForbidden(text="This form is from an earlier run. Go back and load the page again.")
         return await handler(request)
+
+
+async def add_security_headers(_: web.Request, response: web.StreamResponse) -> None:
+    response.headers.update(_HEADERS)
 
 
 def _same(given: str | None, expected: str) -> bool:

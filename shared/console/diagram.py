@@ -10,13 +10,14 @@ from datetime import timedelta
 from typing import Self
 
 from ..operations.history.collection import Event
+from ..operations.text import clipped, duration
 
 _LEFT, _LANE, _TOP, _ROW = 210, 190, 30, 30
 """In pixels: the left margin, the width of a lane, the top margin and the height of an event."""
 _LONGEST_GAP = 60
 """The extra space between two events grows with the logarithm of the time between them, up to this many pixels."""
-_MAX_LABEL = 22
-"""The maximum length of a label, in characters."""
+_MAX_LABEL = 21
+"""The maximum length of a label, in characters, without its ellipsis."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -55,12 +56,12 @@ class Diagram:
         for event in events:
             gap = max(event.at - before, timedelta(0)) if before and event.time_known else timedelta(0)
             y += _ROW + min(_LONGEST_GAP, round(4 * math.log10(1 + gap / timedelta(milliseconds=1))))
-            points.append(Point(event, lanes[event.who], y, _short(event.what), _span(gap) if gap else ""))
+            points.append(Point(event, lanes[event.who], y, clipped(event.what, _MAX_LABEL), _span(gap) if gap else ""))
             if event.time_known:
                 before = max(event.at, before or event.at)
         arrows = [(start, end) for start in points if start.event.sends for end in _receptions(start, points)]
         width = _LEFT + len(lanes) * _LANE
-        return cls([(x, _short(who)) for who, x in lanes.items()], points, arrows, width, y + _ROW)
+        return cls([(x, clipped(who, _MAX_LABEL)) for who, x in lanes.items()], points, arrows, width, y + _ROW)
 
 
 def _receptions(start: Point, points: Sequence[Point]) -> list[Point]:
@@ -72,13 +73,6 @@ def _receptions(start: Point, points: Sequence[Point]) -> list[Point]:
     return list(first.values())
 
 
-def _short(text: str) -> str:
-    return text if len(text) <= _MAX_LABEL else f"{text[: _MAX_LABEL - 1]}…"
-
-
 def _span(gap: timedelta) -> str:
-    seconds = gap.total_seconds()
-    for unit, length in (("d", 86_400), ("h", 3_600), ("min", 60), ("s", 1)):
-        if seconds >= length:
-            return f"+{seconds / length:.1f} {unit}"
-    return f"+{seconds * 1000:.0f} ms"
+    milliseconds = gap.total_seconds() * 1000
+    return f"+{milliseconds:.0f} ms" if milliseconds < 1000 else f"+{duration(gap, decimals=1)}"

@@ -12,21 +12,16 @@ from aiohttp import web
 
 from ..idempotency.storage.partition_key import PartitionKey
 from ..operations.database import documents
-from ..operations.database.seeding import StaleDocument, place_of, put_documents
-from ..operations.environment.services import Services
+from ..operations.database.seeding import StaleDocument, put_documents
 from ..operations.errors import Gaps, InvalidRequest, ServiceUnavailable
 from ..operations.shown import version_of
 from .forms import page_number
-from .rendering import Renderer, explanation, url_of
+from .rendering import PageGroup, explanation, url_of
 
 _LIMIT = 100
 
 
-class DocumentPages:
-    def __init__(self, services: Services, renderer: Renderer) -> None:
-        self._services = services
-        self._render = renderer.page
-
+class DocumentPages(PageGroup):
     def routes(self) -> list[web.RouteDef]:
         return [
             web.get("/documents", self._list),
@@ -34,30 +29,28 @@ class DocumentPages:
             web.post("/documents", self._put),
         ]
 
-    async def _list(self, request: web.Request) -> web.Response:
-        written = request.query.get("written", "")
-        return await self._list_page(request, {"written": written if written.isdecimal() else ""})
-
-    async def _list_page(
-        self, request: web.Request, given: Mapping[str, Any], status: int = HTTPStatus.OK
+    async def _list(
+        self, request: web.Request, error: str = "", draft: str = "", status: int = HTTPStatus.OK
     ) -> web.Response:
+        """`draft` is what was typed into the form, if saving it has failed with `error`."""
         services, gaps = self._services, Gaps()
         names = documents.container_names(services)
-        values: dict[str, Any] = {"gaps": gaps, "containers": names, "written": "", "error": "", "draft": "", **given}
+        written = request.query.get("written", "")
+        values: dict[str, Any] = {"gaps": gaps, "containers": names, "written": written, "draft": draft}
         if names:
             container = documents.declared_container(services, request.query.get("container") or names[0])
             key, partition = documents.key_of(services, container), request.query.get("partition", "")
-            values |= {"container": container, "key": key, "partition": partition, "example": _example(key)}
             number = page_number(request.query)
+            values |= {"container": container, "key": key, "partition": partition, "example": _example(key)}
             values |= {"listing": None, "preview": documents.preview, "number": number}
             try:
                 checked = documents.checked_partition(services, container, partition) if partition else None
                 skip = (number - 1) * _LIMIT
                 values["listing"] = await documents.list_documents(services, container, checked, _LIMIT, gaps, skip)
-            except (InvalidRequest, ServiceUnavailable) as error:  # Keep the forms, with what was typed into them.
-                if not values["error"]:
-                    status, values["error"] = explanation(error)
-        return self._render(request, "documents.html", values, status)
+            except (InvalidRequest, ServiceUnavailable) as failure:  # Keep the forms, with what was typed into them.
+                if not error:
+                    status, error = explanation(failure)
+        return self._render(request, "documents.html", values | {"error": error}, status)
 
     async def _document(self, request: web.Request) -> web.Response:
         container, partition, id = self._addressed(request)
@@ -92,20 +85,19 @@ class DocumentPages:
         container = documents.declared_container(self._services, request.query.get("container", ""))
         form = await request.post()
         text, version = str(form.get("documents", "")), str(form.get("version", ""))
-        shown = {place_of(*self._addressed(request)[1:]): version} if version else {}
+        shown = {version_of(*self._addressed(request)[1:]): version} if version else {}
 
         try:
             written = await put_documents(self._services, container, text.encode(errors="surrogatepass"), shown=shown)
         except (InvalidRequest, ServiceUnavailable) as error:
             status, cause = explanation(error)
-            given = {"error": cause, "draft": text}
             if not version:
-                return await self._list_page(request, given, status)
+                return await self._list(request, cause, text, status)
 
             current = await documents.read_document(self._services, *self._addressed(request))
             # Only a page that reports the conflict may let the next Save replace the newer document.
             kept = {"is_stale": True} if isinstance(error, StaleDocument) else {"version": version}
-            return self._document_page(request, current, given | kept, status)
+            return self._document_page(request, current, {"error": cause, "draft": text} | kept, status)
 
         partitions = {each.partition for each in written}
         partition = partitions.pop() if len(partitions) == 1 else ""

@@ -10,15 +10,13 @@ from functools import cache
 from pathlib import Path
 from zlib import crc32
 
-from aiohttp import hdrs, web
+from aiohttp import web
 from aiohttp.typedefs import Handler
 
 from ..operations.errors import InvalidRequest
 from ..operations.text import first_names
+from .actions import Actions
 from .rendering import section_of
-
-_WITHOUT_CODE = ((hdrs.METH_GET, "style.css"), (hdrs.METH_GET, "do"))
-"""The requests that still work, so that the operator can follow a running action to its end."""
 
 
 class LoadedCode:
@@ -34,14 +32,14 @@ class LoadedCode:
         current = {file: _checksum(file) for file in (*imported, self._topology) if isinstance(file, str)}
         return [file for file, checksum in current.items() if self._checksums.setdefault(file, checksum) != checksum]
 
-    @web.middleware
-    async def guard(self, request: web.Request, handler: Handler) -> web.StreamResponse:
-        """Middleware that refuses a request while a file differs."""
+    async def guard(self, actions: Actions, request: web.Request, handler: Handler) -> web.StreamResponse:
+        """Middleware that refuses requests while a file differs. A confirmed action can still be followed."""
         changed = await asyncio.to_thread(self.changed_files)
-        if changed and (request.method, section_of(request)) not in _WITHOUT_CODE:
+        if changed and section_of(request) != "style.css" and not actions.follows_run(request):
             raise InvalidRequest(
                 f"The code has changed since this console started: {first_names(changed, 3)}. This console would "
-                "judge messages by the old code. Let any running action finish, then stop it and start it again."
+                "judge messages by the old code. Let any running action finish, then stop the console and start "
+                "it again."
             )
 
         try:

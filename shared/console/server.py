@@ -2,7 +2,8 @@
 
 import asyncio
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+from contextlib import AbstractAsyncContextManager, asynccontextmanager
+from functools import partial
 from pathlib import Path
 
 from aiohttp import web
@@ -10,8 +11,9 @@ from aiohttp import web
 from ..operations.environment.services import Services
 from ..operations.text import shell_words
 from .actions import Actions
-from .auth import Auth
+from .auth import Auth, add_security_headers
 from .dev_session import DevSession
+from .documents import DocumentPages
 from .forms import MAX_BODY
 from .loaded_code import LoadedCode
 from .pages import Pages
@@ -34,16 +36,17 @@ def site(
 ) -> web.Application:
     """Build the console's web application. Every route requires authentication, and that `code` has not changed."""
     renderer = Renderer(auth, services.target, command_line, app_name)
+    actions = Actions(services, renderer, previews)
     middlewares = [auth.guard, renderer.explained, auth.guard_forms]
     if code:
-        middlewares.append(code.guard)
+        middlewares.append(web.middleware(partial(code.guard, actions)))
 
     application = web.Application(middlewares=middlewares, client_max_size=_LARGEST_FORM)
     application[ROOT] = auth.root
-    actions = Actions(services, renderer, previews)
+    application.on_response_prepare.append(add_security_headers)
     application.on_cleanup.append(actions.stop)
 
-    pages = [*Pages(services, renderer).routes(), *TimerPage(services, renderer).routes()]
+    pages = [route for kind in (Pages, DocumentPages, TimerPage) for route in kind(services, renderer).routes()]
     routes = [*pages, *actions.routes(), web.get("/style.css", _style)]
     application.add_routes(web.route(route.method, auth.root + route.path, route.handler) for route in routes)
     return application
@@ -64,13 +67,11 @@ async def serving(services: Services, folder: Path, command_line: CommandLine = 
         yield f"http://{_LOOPBACK}:{port}/?token={auth.token}"
 
 
-@asynccontextmanager
-async def serving_dev(
+def serving_dev(
     services: Services, command_line: CommandLine, session: DevSession, app_name: str
-) -> AsyncIterator[int]:
-    """Serve the console with the sign-in that `dev` keeps across reloads, and yield the port to forward to."""
-    async with _running(site(services, session.auth, command_line, SavedPreviews(session.previews), app_name)) as port:
-        yield port
+) -> AbstractAsyncContextManager[int]:
+    """Serve the console with the sign-in that `dev` keeps across reloads, and provide the port to forward to."""
+    return _running(site(services, session.auth, command_line, SavedPreviews(session.previews), app_name))
 
 
 @asynccontextmanager

@@ -41,9 +41,11 @@ class Booking(BaseModel):
 class Tab:
     def __init__(self, session, root):
         self._session, self._root = session, root
+        self.address = None
+        """Where the last form has led."""
 
     async def get(self, path):
-        async with self._session.get(self._root / path) as response:
+        async with self._session.get(self._root.join(URL(path))) as response:
             return response.status, await response.text()
 
     async def submit(self, page, words, **entered):
@@ -51,6 +53,7 @@ class Tab:
         address = self._root.join(URL(form.address_of(button)))
         body, origin = form.body_of(form.request_of(button, entered)), {"Origin": str(self._root.origin())}
         async with self._session.post(address, data=body, headers=origin) as response:
+            self.address = response.url
             return response.status, await response.text()
 
 
@@ -85,22 +88,26 @@ async def test_a_console_says_that_the_code_has_changed_and_a_new_one_resubmits(
         _, listing = await tab.get("dead-letters")
         assert "1 skipped" in (await tab.submit(listing, "Resubmit all"))[1]
         _, discarding = await tab.submit(listing, "Discard all")
+        preview_address = tab.address
 
         (tmp_path / "models.py").write_text(MODELS.replace("int", "str"))
         answers = [
             await tab.submit(listing, "Resubmit all"),
             await tab.submit(discarding, "Confirm", why="It cannot be read."),
             await tab.get(""),
+            await tab.get(preview_address),
         ]
         assert [(status, "has changed" in page, "models.py" in page) for status, page in answers] == [
             (409, True, True)
-        ] * 3
+        ] * 4
         assert (await tab.get("style.css"))[0] == 200
-        assert "models.py" not in (await tab.get("do"))[1], "A running action can still be followed."
 
     async with console_process(tmp_path) as tab:
         _, preview = await tab.submit((await tab.get("dead-letters"))[1], "Resubmit all")
         assert "1 resubmitted" in (await tab.submit(preview, "Confirm", why="The model accepts it."))[1]
+
+        (tmp_path / "models.py").write_text(MODELS)
+        assert "1 resubmitted" in (await tab.get(tab.address))[1]
 
 
 @pytest.fixture

@@ -139,7 +139,7 @@ async def test_a_command_in_a_note_is_a_link_to_its_page(hotel, console):
     ],
 )
 async def test_only_a_command_whose_page_does_the_same_is_a_link(console, monkeypatch, text, expected):
-    monkeypatch.setattr("shared.console.pages.nothing_found", lambda *_, **__: [f"\n{text}"])
+    monkeypatch.setattr("shared.operations.history.collection.History.why_empty", lambda *_: [f"\n{text}"])
     assert expected in await console.get("/history?id=unknown")
 
 

@@ -7,8 +7,10 @@ rendered with every other kind of step. `Console` fails on an error page, and on
 # Tests take the imported fixtures as arguments.
 # ruff: noqa: F811
 
-from dataclasses import fields
+import re
+from dataclasses import fields, replace
 from datetime import UTC, datetime, timedelta
+from unittest.mock import AsyncMock
 from urllib.parse import parse_qsl, urlencode, urlsplit
 
 import pytest
@@ -20,8 +22,10 @@ from shared.console.rendering import Renderer
 from shared.idempotency import Reason, Replace
 from shared.operations.commands import Action, Command, Placeholder
 from shared.operations.environment.target import Target
-from shared.operations.failed_messages import once_keys
+from shared.operations.errors import Gaps
+from shared.operations.failed_messages.once import keys as once_keys
 from shared.operations.failed_messages.remedies import REMEDIES
+from shared.operations.history.collection import history
 from shared.operations.pending import Pending
 from shared.operations.status.problem import LIVE, Problem
 from shared.operations.status.problems import Inspection, Live
@@ -46,6 +50,8 @@ ENTERED = {"result": '{"chargeId": "c"}', "until": DUE, "why": "Checked."}
 ANY_ANSWER = (200, 404, 409)
 """A generated step may not fit the problem, so its form can be refused."""
 _DEPTH = 3
+_VERBATIM = re.compile(r'<(pre|dl|details(?= class="record")).*?</\1>', re.DOTALL)
+"""The parts of a page that quote what is stored. Only they may have backticks."""
 
 
 class Visit:
@@ -57,6 +63,7 @@ class Visit:
         self._variants = []
         self._previews = {}
         self.pages = []
+        self.confirmed = []
         self.templates_with_steps = set()
         render = Template.render
 
@@ -75,7 +82,7 @@ class Visit:
             pages = [page for request in requests for page in await self._open(*request)]
 
         for preview in self._previews.values():
-            await self._console.submit(preview, "Confirm", ANY_ANSWER, why=ENTERED["why"])
+            self.confirmed.append(await self._console.submit(preview, "Confirm", ANY_ANSWER, why=ENTERED["why"]))
             self._checked_variants()
 
     def shows(self, words, path):
@@ -93,6 +100,7 @@ class Visit:
         else:
             text = await self._console.post_fields(path, pairs, ANY_ANSWER)
         self.pages.append((path, text))
+        assert not re.findall(".*`.*", _VERBATIM.sub("", text)), path
         if ">Confirm<" in text:
             self._previews.setdefault(path, text)
         return [(path, page) for page in (text, *self._checked_variants()[-1:])]
@@ -195,6 +203,8 @@ async def test_stuck_work(hotel, console, monkeypatch, leases_ended, state, sect
 
     assert (visited.shows(state, "/"), visited.shows(state, f"/{section}")) == (True, True)
     assert {"overview.html", "pending.html"} <= visited.templates_with_steps
+    assert section != "sessions" or "action.html" in visited.templates_with_steps
+    assert any("Result:" in page or "Running:" in page for page in visited.confirmed)
 
 
 async def dead_letter(hotel, reason):
@@ -242,8 +252,16 @@ async def test_timer_steps(hotel, console, monkeypatch):
 
     visited = await visit(console, monkeypatch, TIMER)
 
-    unlisted = {state for state in State if not visited.shows(f'">{state}</span>', "/timers")}
+    unlisted = {state for state in State if not visited.shows(f">{state}</span>", "/timers")}
     assert unlisted == {State.RUNNING}
+
+
+async def test_a_history_with_a_step(hotel, console, monkeypatch):
+    found = await history(hotel.services, await states.in_doubt(hotel), None, Gaps())
+    with_refusal = replace(found, steps=[Step("Lift it.", Command(Action.LIFT, ("m",)))])
+    monkeypatch.setattr("shared.console.pages.history", AsyncMock(return_value=with_refusal))
+
+    assert "history.html" in (await visit(console, monkeypatch, "m")).templates_with_steps
 
 
 async def test_problems_of_the_running_app(console, monkeypatch):

@@ -18,6 +18,7 @@ from ...idempotency.storage.partition_key import PartitionKey
 from ...stores.items import check_id, check_partition, document_of
 from ..environment.services import Services
 from ..errors import Gaps, InvalidRequest
+from ..text import as_json
 
 _SEARCH_SECONDS = 20.0
 """The time limit for one list. A container can hold millions of the library's documents among a few of the app's."""
@@ -143,7 +144,7 @@ def as_text(document: object, *, ensure_ascii: bool = False) -> str:
 def preview(document: dict[str, Any], key: PartitionKey) -> str:
     """Format the start of a document on one line, without the fields that a list shows in columns of their own."""
     shown = {"id", *(level.names[0] for level in key.levels if len(level.names) == 1)}
-    text = json.dumps({name: value for name, value in document.items() if name not in shown}, ensure_ascii=False)
+    text = as_json({name: value for name, value in document.items() if name not in shown})
     return _printable(text if len(text) <= _PREVIEW_LENGTH else text[:_PREVIEW_LENGTH] + "...")
 
 

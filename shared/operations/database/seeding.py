@@ -46,11 +46,6 @@ class StaleDocument(InvalidRequest):
     """A document has changed since it was shown, so nothing was written."""
 
 
-def place_of(partition: str, id: str) -> str:
-    """Return the key under which `Shown` has a document's version, which is `version_of` its fields."""
-    return version_of(partition, id)
-
-
 async def put_documents(
     services: Services,
     container: str,
@@ -64,6 +59,8 @@ async def put_documents(
     All are checked before the first is written. An entity keeps its marker. Raises `InvalidRequest` for a deployed
     environment, before any request is sent. With `shown`, only a document that is still as shown is replaced, and
     if any was shown, no other is written. The audit trail keeps what is replaced. `warn` is that of `Audit`.
+
+    `shown` maps `version_of(partition, id)` to `version_of(document)`.
     """
     if services.target.is_deployed:
         raise InvalidRequest(
@@ -78,7 +75,7 @@ async def put_documents(
             partition, id = place = _place(document, key)
             if places.setdefault(place, document) is not document:
                 raise ValueError(f"An earlier document has the same partition and the id {id!r}. Remove one of them.")
-            if shown and place_of(partition, id) not in shown:
+            if shown and version_of(partition, id) not in shown:
                 raise ValueError(
                     f"Its id and its partition key {key} cannot be changed, because the original would stay. "
                     "Restore them, or add a new document on the page that lists the documents."
@@ -180,7 +177,7 @@ async def _prepare(
 
 
 def _require_as_shown(partition: str, id: str, current: dict[str, Any] | None, shown: Shown) -> None:
-    expected = shown.get(place_of(partition, id))
+    expected = shown.get(version_of(partition, id))
     name = f"Document {id!r} in partition {partition}"
     if expected is None and current:
         raise InvalidRequest("already exists, so it was left as it is.", advice="Open it to edit it.", name=name)

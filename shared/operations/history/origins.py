@@ -5,18 +5,17 @@ from collections.abc import Sequence
 from ...idempotency.documents.ids import OUTBOX_PREFIX
 from ...idempotency.effects.declaration import idempotency_key
 from ...idempotency.outbox.stored_messages import field_of
-from ..audit.trail import find_actions
 from ..environment.cosmos_queries import Stored
 from ..environment.services import Services
 from ..errors import Gaps
 from ..message_ids import full_name, prefix_in, require_one
 from ..search.markers import published_id
+from ..search.resolver import searched_actions
 from ..stuck_work import effects, outbox
 
 _MAX_DOCUMENTS = 1_000
 """How many of a container's newest documents are searched for an id that a handler chose. No index has that id."""
 _MAX_MATCHES = 10
-_MAX_AUDIT_ROWS = 1_000
 
 
 async def origin_of(services: Services, id: str, gaps: Gaps) -> tuple[Sequence[Stored], str | None]:
@@ -58,8 +57,7 @@ async def _outgoing(services: Services, id: str, gaps: Gaps) -> list[Stored]:
 async def _callers(services: Services, prefix: str, gaps: Gaps) -> list[str]:
     """A key is a hash, so it is computed for each call that is unfinished or that an operator has resolved."""
     names = await effects.by_idempotency_key(services)
-    actions = await find_actions(services, max_rows=_MAX_AUDIT_ROWS, gaps=gaps) if services.has_storage else []
-    for action in actions:
+    for action in await searched_actions(services, gaps):
         if "effect" in action.parameters and action.partitions:
             message_key = action.subject.partition(":")[0]
             key = idempotency_key(action.partitions[0], message_key, action.parameters["effect"])
