@@ -30,5 +30,6 @@ def _events(services: Services, progress: Progress, id: str) -> Iterator[Event]:
 
         if behind := waiting.get(step.message_id):
             times = Times(progress.name, step.partition, behind.first, behind.last)
-            if id == step.partition or times.includes(id):
+            is_skipped = named is not None and named[0] in step.skipped
+            if id == step.partition or (times.includes(id) and not is_skipped):
                 yield event("waiting", f"{timers.behind_text(behind)} Step {step.message_id} must finish first.")

@@ -5,7 +5,7 @@ import pytest
 from tests.support.console import console_for
 
 from .gym import opened_gym
-from .test_timer_changes import audited, command
+from .test_timer_changes import audited, command, events
 
 
 async def skip_by_command(gym, time):
@@ -29,3 +29,12 @@ async def test_only_the_waiting_time_is_given_up(azurite, tmp_path, skip):
         gym.faults.clear()
         [fourth] = await gym.days(1)
         assert gym.times_charged("bob") == [first, third, fourth]
+
+
+async def test_the_history_does_not_show_a_skipped_time_between_two_others_as_waiting(azurite, tmp_path):
+    async with opened_gym(azurite, tmp_path, bob="bug") as gym:
+        _, *later = await gym.days(4)
+
+        await skip_by_command(gym, later[1])
+
+        assert [len(await events(gym, f"{time}/bob", "waiting")) for time in later] == [1, 0, 1]
