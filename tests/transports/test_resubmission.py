@@ -7,7 +7,7 @@ from types import MappingProxyType
 import pytest
 
 from shared.transports.cloud_events import deliveries_in, in_binary
-from shared.transports.resubmission import SYSTEM_PROPERTIES, is_for, sent_again
+from shared.transports.resubmission import SYSTEM_PROPERTIES, is_for, producer_properties, sent_again
 from tests.support import examples
 
 LIMIT = 1_000_000
@@ -21,6 +21,23 @@ def test_a_resubmitted_message_keeps_its_original_identity() -> None:
         replace(first, source="movements", message_id="resubmitted-1", properties=properties_sent), LIMIT
     )
     assert (again.source, again.message_id) == ("movements/3", "41")
+
+
+def test_a_copy_has_each_property_under_one_name() -> None:
+    added = sent_again(examples.delivery(source="old-orders"), "orders", "place_order")
+    assert all(name.startswith("idempotency.") for name in added)
+
+
+@pytest.mark.parametrize("prefixes", [[""], ["", "idempotency."]], ids=["0.1.0", "up to 0.16.0"])
+def test_the_copy_of_an_earlier_release_is_still_read(prefixes) -> None:
+    link = {"originalMessageId": "o1", "originalSource": "old-orders", "resubmittedTo": "place_order"}
+    properties = {prefix + name: value for prefix in prefixes for name, value in link.items()}
+    copy = examples.delivery(source="orders", message_id="resubmitted-1", properties=properties)
+
+    [read] = deliveries_in(copy)
+    assert (read.source, read.message_id) == ("old-orders", "o1")
+    assert not is_for("another", copy)
+    assert producer_properties(properties) == {}
 
 
 def test_a_resubmitted_message_is_only_for_the_named_consumer() -> None:
