@@ -100,7 +100,7 @@ ALLOWED = [
     Allowed(
         COPIES,
         "once-.*",
-        "message_id|id|sequence_number|.*_time|.*_utc",
+        "id|sequence_number|.*_time|.*_utc",
         "They are the copy's own. The command checks the key.",
     ),
     Allowed(f"{REPLAYS}|Harness", ".*", r"properties\[(list|array)\]", "Only a broker's message can have lists."),

@@ -14,6 +14,7 @@ from ..environment.services import Services
 from ..errors import InvalidRequest, ServiceUnavailable
 from .batches import in_batches, remove_each
 from .causes import is_too_old_to_compare
+from .dead_letters import DeadLetters
 from .identification import deliveries_of, terms_of
 from .model import FailedMessage, FailedMessages, OpenMessage, Selection, snapshot
 from .open_calls import open_calls
@@ -43,7 +44,7 @@ class Discard:
         """Discard the messages and report each result. Raises `InvalidRequest` or `ServiceUnavailable`."""
         for consumer, group in groupby(messages, key=lambda message: message.consumer):
             if self.is_named or not may_belong_to_others(self.services, self.source, consumer):
-                await in_batches(self.source, list(group), self._discard, report, lock=self.audit is not None)
+                await in_batches(self.source, list(group), self.process, report, lock=self.audit is not None)
                 continue
 
             why = f"Another app may read {consumer}. To include the message, select it by its name or its consumer."
@@ -66,7 +67,8 @@ class Discard:
             return {each.failed.name for each, seen in predicted if seen.advice is Advice.DONE and not seen.is_ignored}
         return set()
 
-    async def _discard(self, batch: Sequence[OpenMessage], report: Report) -> None:
+    async def process(self, batch: Sequence[OpenMessage], report: Report) -> None:
+        """Discard opened messages of one consumer."""
         processed = await self._processed(batch)
         calls = await open_calls(self.services, batch)
         results = [_discarded(message.failed, processed, calls.get(message.failed.name)) for message in batch]
@@ -99,7 +101,7 @@ class Discard:
 
     async def _still_listed(self, names: Collection[str]) -> set[str]:
         """The SDK does not wait for Service Bus to confirm a removal, so one can be lost with the connection."""
-        if self.source.command != "dead-letters":
+        if not isinstance(self.source, DeadLetters):
             return set()
         return {message.name for message in await self.source.find(Selection(names=frozenset(names)))}
 

@@ -73,8 +73,7 @@ async def _of_consumer(services: Services, declared: Declared, messages: Sequenc
 async def _of_once_function(services: Services, function: str, messages: Sequence[OpenMessage]) -> dict[str, str]:
     remarks = {}
     for some in batched(messages, _READS_AT_ONCE):
-        keys = [message.key or once_keys.key_of(message) for message in some]
-        states = await gather(once_keys.state_of(services, function, key) for key in keys)
+        states = await gather(once_keys.state_of(services, function, message.failed.key) for message in some)
         for message, state in zip(some, states, strict=True):
             if state in _OF_ONCE:
                 remarks[message.failed.name] = _OF_ONCE[state].format(function=function)

@@ -1,19 +1,21 @@
 """Resubmits or discards what an operator has selected, whichever source has the messages."""
 
 from collections.abc import Collection, Sequence
-from dataclasses import dataclass, field, replace
+from contextlib import AbstractAsyncContextManager, nullcontext
+from dataclasses import dataclass, field
 from datetime import timedelta
 
 from ..audit.earlier_try import note_on
 from ..errors import Gaps, InvalidRequest
 from ..shown import Shown
+from .batches import Process
 from .discard import Discard
 from .model import FailedMessage, Selection
 from .once.poison_messages import PoisonMessages
 from .once.poison_repair import PoisonRepair
 from .resubmission import Resubmission
 from .results import Report, Result
-from .selection import MissingNames, as_shown, find_selected, require_one_partition
+from .selection import MissingNames, find_selected, require_one_partition
 
 
 @dataclass(slots=True)
@@ -56,21 +58,28 @@ class Repair:
         """Report each message's result. Return False if another command has kept messages hidden."""
         work = self.work
         if isinstance(work.source, PoisonMessages):
-            repair = PoisonRepair(
-                source=work.source, audit=work.audit, selection=self.selection, gaps=self.gaps, waited=self.waited
-            )
-            if isinstance(work, Discard):
-                return await replace(repair, discards=True).run(report)
-            if work.to:
-                raise InvalidRequest("The messages of a poison queue can only go back to their own queue. Omit --to.")
-            options = replace(repair, edit=work.edit, beyond_retention=work.beyond_retention, risks=work.risks)
-            return await options.run(report)
+            return await self._go_through(work.source, report)
 
         for result in self._finished:
             report(result)
         if self._messages or not (self.gaps.errors or self._finished):
-            await work.run(as_shown(self._messages, self.shown, report), report)
+            await work.run(self._messages, report)
         return True
+
+    async def _go_through(self, source: PoisonMessages, report: Report) -> bool:
+        work = self.work
+        if isinstance(work, Discard):
+            processing: AbstractAsyncContextManager[Process] = nullcontext(work.process)
+        elif work.to:
+            raise InvalidRequest("The messages of a poison queue can only go back to their own queue. Omit --to.")
+        elif work.edit.body is not None and len(self.selection.names) != 1:
+            raise InvalidRequest("A new body applies to one message. Select it by its name.")
+        else:
+            processing = work.processing(work.planner(source.queue.source))
+
+        async with processing as process:
+            repair = PoisonRepair(source, self.selection, process, work.audit, self.gaps, self.waited)
+            return await repair.run(work.earlier_try, report)
 
     async def _explain_missing(self) -> list[Result]:
         """Account for the messages that were not found because an earlier try has removed them.

@@ -12,7 +12,7 @@ from ..text import first_names, with_arguments
 from .prediction import Advice, Prediction
 
 MAY_HAVE_BEEN_SENT = "Its copy may or may not have been sent. Resubmit it again before you do anything else with it."
-MAY_BE_LISTED = "It may still be listed. Resubmitting it again only removes it."
+MAY_BE_LISTED = "It may still be listed. If so, run this command again."
 _NAMES_SHOWN = 10
 
 

@@ -4,17 +4,14 @@ from collections.abc import Collection, Sequence
 from dataclasses import replace
 from itertools import chain
 
-from azure.servicebus.exceptions import MessagingEntityNotFoundError, ServiceBusAuthenticationError
-
 from ...app import SettingsError
 from ...app.declarations import Trigger
 from ...idempotency import Reason
 from ..environment.app_code import AppCode
 from ..environment.consumer_names import consumer_meant
-from ..environment.services import Services, causes
+from ..environment.services import Services, causes, is_missing_entity
 from ..errors import Gaps, InvalidRequest, ServiceUnavailable, choices
 from ..message_ids import require_one
-from ..shown import CHANGED, Shown, is_as_shown
 from ..text import with_arguments
 from .dead_letters import DeadLetters
 from .grouping import EXACT, with_exact_cause
@@ -22,7 +19,6 @@ from .model import FailedMessage, FailedMessages, NotFound, Selection, with_any_
 from .once import poison_queues
 from .once import queues as once_queues
 from .once.poison_messages import PoisonMessages, note_poison_queues
-from .results import Disposition, Report, Result
 
 _REASONS = (*map(str, Reason), "MaxDeliveryCountExceeded", "TTLExpiredException")
 """The reasons of this library and of Service Bus. Other code can dead-letter a message with any text."""
@@ -75,7 +71,8 @@ async def find_selected(
 
         # An id such as `order:7` looks like the name of a message in an unknown queue.
         error_unless_ids_match = error
-        found = await _find_valid_names(services, source, selection, gaps, partial=partial)
+        names = frozenset(filter(source.is_name, selection.names))
+        found = await _find(services, source, replace(selection, names=names), gaps, partial=partial) if names else ()
 
     # A name stays a name after its message has gone, so that a repeated command cannot select another message.
     missing = selection.names - {message.name for message in found}
@@ -135,17 +132,6 @@ async def require_one_partition(
         require_one(selection.message_id, [message.name for message in found])
 
 
-def as_shown(messages: Sequence[FailedMessage], shown: Shown | None, report: Report) -> list[FailedMessage]:
-    """Return the messages that are still as they were shown, and report the others."""
-    unchanged = []
-    for message in messages:
-        if is_as_shown(message, shown):
-            unchanged.append(message)
-        elif shown and message.place in shown:
-            report(Result(message.name, Disposition.UNAVAILABLE, f"It {CHANGED}"))
-    return unchanged
-
-
 async def _find_by_message_id(
     services: Services, source: FailedMessages, selection: Selection, id: str, gaps: Gaps, *, partial: bool
 ) -> Sequence[FailedMessage]:
@@ -168,16 +154,6 @@ def _with_names_as_listed(services: Services, source: FailedMessages, selection:
         # Only the named messages are read, so a wrong consumer would find nothing and raise no error.
         selection = replace(selection, consumer=consumer_meant(services, selection.consumer, selection.named_consumers))
     return selection
-
-
-async def _find_valid_names(
-    services: Services, source: FailedMessages, selection: Selection, gaps: Gaps, *, partial: bool
-) -> Sequence[FailedMessage]:
-    """Like `_find`, but leave out the selected names that can only be ids."""
-    names = frozenset(filter(source.is_name, selection.names))
-    if not names:
-        return ()
-    return await _find(services, source, replace(selection, names=names), gaps, partial=partial)
 
 
 async def _matches_by_id(
@@ -258,7 +234,7 @@ async def _find(
     case is corrected if `partial` is set, and raises `InvalidRequest` otherwise.
     """
     commands = _commands(services, source)
-    other_names = _other_names_of_once_queues(services, source)
+    other_names = once_queues.all_names(services) if source.command == "dead-letters" else set()
     unknown = _unknown_consumers(services, source, selection, known={*commands, *other_names})
 
     try:
@@ -290,14 +266,6 @@ async def _find(
     return found
 
 
-def _other_names_of_once_queues(services: Services, source: FailedMessages) -> set[str]:
-    """Return the further names by which `dead-letters` accepts the entities that `once` functions read."""
-    if source.command != "dead-letters":
-        return set()
-    queues = once_queues.by_name(services).values()
-    return {name for queue in queues for name in once_queues.other_names(services, queue)}
-
-
 def _unknown_consumers(services: Services, source: FailedMessages, selection: Selection, known: set[str]) -> list[str]:
     """Return the selected consumers that are neither `known` nor, for dead letters, an entity in the topology."""
     named = {selection.consumer} if selection.consumer else selection.named_consumers
@@ -312,7 +280,7 @@ def _unknown_consumers(services: Services, source: FailedMessages, selection: Se
 
 
 def _may_be_caused_by_unknown_name(services: Services, error: InvalidRequest) -> bool:
-    if not error.__cause__ or _is_missing_entity(error):
+    if not error.__cause__ or is_missing_entity(error):
         return True
 
     # An app whose `once` functions name their own connections need not have the default one.
@@ -336,11 +304,6 @@ def _other_command_note(consumer: str, command: str, *, has_poison_queue: bool) 
 def _usual_spelling(reason: str) -> str | None:
     """Return the usual reason that differs from this one only in case."""
     return next((usual for usual in _REASONS if usual.casefold() == reason.casefold()), None)
-
-
-def _is_missing_entity(error: InvalidRequest) -> bool:
-    """Service Bus reports a missing entity as an authentication error to a client that opens a link to it."""
-    return isinstance(error.__cause__, MessagingEntityNotFoundError | ServiceBusAuthenticationError)
 
 
 def _unknown_consumer(name: str, valid: str, error: InvalidRequest) -> str:

@@ -26,6 +26,7 @@ from local.cosmos.service import Cosmos
 from local.service_bus import ServiceBus
 from shared.app import IdempotentApp, Runtime
 from shared.app.once.messages import to_park
+from shared.app.once.resubmitted import COPY_OF
 from shared.app.wiring.purging import purge_copies
 from shared.idempotency import Claims, Reason, Rejection
 from shared.operations.environment.services import Services
@@ -177,9 +178,9 @@ async def shop(azurite, tmp_path, monkeypatch):
                 return [json.loads(base64.b64decode(each.content)) for each in await queue.peek_messages(32)]
             async with ServiceBusClient.from_connection_string(bus.connection_string) as client:
                 messages = await client.get_queue_receiver("refunds").peek_messages(32)
-            assert all(
-                (each.subject, each.application_properties) == ("Refund", {b"region": b"eu"}) for each in messages
-            )
+            for message in messages:
+                del message.application_properties[COPY_OF.encode()]
+                assert (message.subject, message.application_properties) == ("Refund", {b"region": b"eu"})
             return [json.loads(str(each)) for each in messages]
 
         yield SimpleNamespace(

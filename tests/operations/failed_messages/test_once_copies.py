@@ -177,12 +177,13 @@ async def test_copies_and_their_copies_do_not_run_again_but_messages_that_inheri
 
 
 @pytest.mark.parametrize("repair", ["billing"], indirect=True)
-async def test_a_function_that_has_missed_the_original_runs_for_the_copy_as_it_arrived(hotel, repair):
+async def test_a_function_that_has_missed_the_original_runs_for_the_copy_under_the_original_id(hotel, repair):
     async with hotel.services.service_bus().get_subscription_receiver("news", "mail") as receiver:
         for _ in range(2):
             await receiver.complete_message(*await receiver.receive_messages(1, 30))
     await repair()
 
     mailer = Mailer()
-    first, second = await mailer.read(hotel)
-    assert mailer.runs == once_each([first.message_id, second.message_id])
+    copies = await mailer.read(hotel)
+    assert {copy.message_id for copy in copies}.isdisjoint(["m0", "m1"])
+    assert mailer.runs == once_each(["m0", "m1"])

@@ -5,7 +5,6 @@ import json
 import sys
 from datetime import timedelta
 from types import SimpleNamespace
-from uuid import UUID
 
 import azure.functions as func
 import pytest
@@ -18,7 +17,7 @@ from azure.servicebus.aio import ServiceBusClient
 from local.service_bus import ServiceBus
 from shared.app import IdempotentApp
 from shared.app.once.messages import key_of
-from shared.app.once.resubmitted import original_id
+from shared.app.once.resubmitted import COPY_OF
 from shared.console.server import site
 from shared.operations.environment.services import Services
 from shared.operations.environment.target import Target
@@ -140,7 +139,8 @@ async def test_a_message_is_found_by_every_name_and_status_leads_to_its_resubmis
     assert "crash" in group["next_step"]["advice"]
     await clinic.cli.json(*with_reason(group["next_step"]["arguments"]))
     [copy] = await clinic.queued("visits")
-    assert (str(copy), copy.reply_to, copy.application_properties) == ('{"id": "A3"}', "desk", {b"n": 1})
+    properties = {b"n": 1, COPY_OF.encode(): f"{copy.message_id} m".encode()}
+    assert (str(copy), copy.reply_to, copy.application_properties) == ('{"id": "A3"}', "desk", properties)
     assert await clinic.listed() == []
 
 
@@ -173,29 +173,6 @@ async def test_a_forwarded_copy_is_listed_and_resubmitted_under_the_key_that_the
 
     await clinic.cli.json("dead-letters", "resubmit", "by-id:1", *WHY)
     assert [copy.message_id for copy in await clinic.queued("ids")] == [key]
-
-
-async def test_a_copy_that_duplicate_detection_would_drop_gets_a_uuid_that_names_the_original(clinic):
-    await clinic.fail("strict")
-    await clinic.cli.json("dead-letters", "resubmit", "strictly:1", *WHY)
-
-    [copy] = await clinic.queued("strict")
-    assert str(UUID(copy.message_id)) == copy.message_id
-    assert original_id(copy.message_id, copy.application_properties) == "m"
-
-
-async def test_a_helpers_copy_that_could_be_dropped_names_its_original_and_needs_an_accepted_risk(clinic):
-    await clinic.fail("c")
-    resubmit = ("dead-letters", "resubmit", "c:1", *WHY)
-    for options in ((), ("--new-id", "m")):
-        [skipped] = (await clinic.cli.json(*resubmit, *options, code=1))["results"]
-        assert skipped["risks"] == ["duplicate"]
-    assert await clinic.listed() == ["c:1"]
-
-    await clinic.cli.json(*resubmit, "--accept-risk", "duplicate")
-    [copy] = await clinic.queued("c")
-    assert copy.message_id != "m"
-    assert original_id(copy.message_id, copy.application_properties) == "m"
 
 
 async def test_finished_work_is_not_sent_under_another_key(clinic):

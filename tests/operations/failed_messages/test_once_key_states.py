@@ -286,7 +286,6 @@ async def test_the_console_names_the_state_and_sends_the_copy(hotel, fault, stat
     async with console_for(services) as console:
         preview = await console.post("/dead-letters/resubmit", name="stop_on_error:1")
         assert state in preview
-        assert ("discard it instead" in preview) == (fault == "crash")
         await console.confirm(preview)
     await services.close()
 
@@ -353,16 +352,12 @@ async def test_a_subscriptions_dead_letter_is_to_be_sent_again_unless_its_key_is
 
 
 @pytest.mark.parametrize("fault", ["", "timeout"], ids=["finished", "stopped"])
-async def test_a_mismatch_that_keeps_its_key_is_announced_as_not_running(hotel, fault):
+async def test_a_mismatch_that_keeps_its_key_is_not_sent(hotel, fault):
     sales = Sales(hotel, BY_BODY)
     await sales.fail(fault)
     await sales.send({"sale": "s-7", "cents": 600}, "m-2")
 
     mismatches = ("--reason", "FingerprintMismatch")
-    [result] = (await hotel.cli.json("parked", "resubmit", *mismatches, *WHY))["results"]
-    assert "the function does not run" in result["detail"]
-    assert ("which is finished" in result["detail"]) == (not fault)
-
-    await sales.drain()
-    assert 600 not in world.charges
-    assert len((await hotel.cli.json("parked", "list", *mismatches))["messages"]) == 1
+    [result] = (await hotel.cli.json("parked", "resubmit", *mismatches, *WHY, code=1))["results"]
+    assert "It would be parked" in result["detail"]
+    assert hotel.counts(sales.name)[0] == 0

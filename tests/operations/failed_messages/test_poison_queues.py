@@ -23,11 +23,13 @@ from azure.storage.queue import QueueServiceClient
 from shared.operations.audit.trail import Audit, find_actions
 from shared.operations.environment.services import Services
 from shared.operations.environment.target import Target
-from shared.operations.errors import InvalidRequest, ServiceUnavailable
+from shared.operations.errors import Gaps, InvalidRequest, ServiceUnavailable
+from shared.operations.failed_messages.discard import Discard
 from shared.operations.failed_messages.model import Selection
 from shared.operations.failed_messages.once import poison_queues, poison_receiver
 from shared.operations.failed_messages.once.poison_messages import PoisonMessages
-from shared.operations.failed_messages.once.poison_repair import PoisonRepair
+from shared.operations.failed_messages.repair import Repair
+from shared.operations.failed_messages.resubmission import Resubmission
 from shared.parking.storage_account import API_VERSION
 from tests.support.console import console_for
 from tests.support.terminal import WHY, Terminal, choices, with_reason
@@ -144,9 +146,14 @@ class Shop:
         """Run one operator's command without the terminal, which two cannot share."""
         source = PoisonMessages(self.services, poison_queues.by_name(self.services)[POISON])
         audit = await Audit.begin(self.services, "A test.")
-        repair, results = PoisonRepair(source=source, audit=audit, selection=Selection(), discards=discards), []
-        is_complete = await repair.run(results.append)
-        return results, repair.gaps.notes, is_complete
+        work = (Discard if discards else Resubmission)(services=self.services, source=source, audit=audit)
+        repair = Repair(work, Selection(), Gaps())
+        results = []
+        try:
+            await repair.run(results.append)
+        except ServiceUnavailable as error:
+            repair.gaps.errors.append(error)
+        return results, repair.gaps
 
     async def send(self, transport, request, **options):
         async def forward():
@@ -296,29 +303,22 @@ async def test_a_queue_that_the_app_reads_is_not_changed(shop):
 
 
 @ENCODINGS
-async def test_a_copy_has_the_stored_text_or_the_encoded_body_and_never_expires(shop, tmp_path):
-    stored = f" {shop.text(label(1))}\n"
-    [edited], _ = shop.poison(2), shop.add(stored)
+async def test_a_copy_has_the_stored_or_the_edited_body_in_the_hosts_encoding(shop, tmp_path):
+    [edited], _ = shop.poison(2), shop.add(f" {shop.text(label(1))}\n")
+    stored = shop.text(label(1) if shop.encoding == "base64" else b" %b\n" % label(1))
     (body := tmp_path / "body").write_bytes(label(3))
-    await shop.cli.json("dead-letters", "resubmit", edited, "--body", body, *WHY)
+    await shop.cli.json("dead-letters", "resubmit", edited, "--body", body, *ACCEPT_DUPLICATE, *WHY)
     await shop.cli.json("dead-letters", "resubmit", *LABELS, *WHY)
-    copies = shop.take("labels")
-    assert [(each.content, each.expires_on.year) for each in copies] == [(shop.text(label(3)), 9999), (stored, 9999)]
+    assert [copy.content for copy in shop.take("labels")] == [shop.text(label(3)), stored]
     assert (await shop.cli.json("audit", "show", edited))["original"]["encoded_text"] == shop.text(label(2))
     [action] = (await shop.cli.json("audit", "list", "1"))["actions"]
     assert (action["action"], action["outcome"], shop.length()) == ("Resubmitted", "succeeded", 0)
 
 
-async def test_other_edits_and_a_body_that_does_not_fit_are_refused(shop, tmp_path):
+async def test_a_successor_and_a_body_for_several_messages_are_refused(shop, tmp_path):
     [name] = shop.poison(1)
-    (large := tmp_path / "large").write_bytes(b"x" * 50_000)
-    for arguments, problem in (
-        ((name, "--new-id", "2"), "only possible edit"),
-        ((name, "--property", "a=b"), "only possible edit"),
-        ((name, "--to", "other"), "Omit --to"),
-        ((name, "--body", large), "48 KiB"),
-        ((*LABELS, "--body", large), "by its name"),
-    ):
+    (body := tmp_path / "body").write_bytes(label(2))
+    for arguments, problem in (((name, "--to", "other"), "Omit --to"), ((*LABELS, "--body", body), "by its name")):
         assert problem in (await shop.cli("dead-letters", "resubmit", *arguments, *WHY)).err
     assert [each.dequeue_count for each in shop.take(POISON)] == [1]
 
@@ -331,8 +331,9 @@ async def test_other_edits_and_a_body_that_does_not_fit_are_refused(shop, tmp_pa
         ("labels", b'{"id": "1"}', "fingerprint= raised KeyError"),
         ("labels", label(1).decode().encode("utf-16"), "not UTF-8"),
         ("helped", label(1).decode().encode("cp1252"), "not UTF-8"),
+        ("labels", label(1) + b" " * 50_000, "48 KiB"),
     ],
-    ids=["comma", "no id", "no fingerprint", "UTF-16", "Windows-1252"],
+    ids=["comma", "no id", "no fingerprint", "UTF-16", "Windows-1252", "too large"],
 )
 async def test_a_body_that_the_function_cannot_read_is_blamed_and_never_sent(shop, tmp_path, queue, content, problem):
     [name] = shop.poison(1, queue=f"{queue}-poison")
@@ -508,8 +509,8 @@ async def test_a_kill_at_any_request_loses_nothing(shop, action):
 
         shop.intercept, was_killed = kill, True
         with suppress(ServiceUnavailable, InvalidRequest):
-            await shop.repair(discards=action == "discard")
-            was_killed = False
+            _, gaps = await shop.repair(discards=action == "discard")
+            was_killed = bool(gaps.errors)
         shop.intercept = None
         shop.end_periods()
         await shop.repair(discards=action == "discard")
@@ -614,11 +615,14 @@ async def test_an_operator_who_takes_over_at_any_request_is_told_what_happened(s
         assert [each.outcome for each in results].count("resubmitted") == copies
         assert (shop.length(), any(each.outcome.removes for each in results)) == (0, True)
         if copies and any(each.outcome == "discarded" for each in results):
-            assert all("runs regardless" in each.detail for each in results)
-            assert all("runs regardless" in notes[0] for _, notes, _ in (first, *second))
+            [discarded], discarding = second[0]
+            assert all("runs regardless" in text for text in (discarded.detail, *discarding.notes))
+            assert "A discard by another command does not undo that" in str(*first[1].errors)
+        if tuple(each.outcome for each in results) == ("unknown", "resubmitted"):
+            assert "was not discarded" in str(*first[1].errors)
         outcomes.add(tuple(map(str, (each.outcome for each in results))))
     overlaps = [("unavailable", "discarded"), ("resubmitted", "discarded")]
-    assert outcomes >= set([("unavailable", "resubmitted")] if first_discards else overlaps)
+    assert outcomes >= set([("unknown", "resubmitted")] if first_discards else overlaps)
 
 
 async def test_messages_that_another_command_hides_are_counted_and_need_attention(shop):
@@ -652,13 +656,14 @@ async def test_the_console_says_that_it_covers_only_the_first_messages(shop):
 
 
 async def test_the_console_replaces_the_body_of_a_poison_message(shop):
+    corrected = b'{"id": "1", "to": "Ann"}'
     [name] = shop.poison(1)
     async with console_for(shop.services) as console:
         editor = await console.get(f"/dead-letters/one?name={name}&body=yes")
-        preview = await console.submit(editor, "Resubmit…", body=label(2).decode())
+        preview = await console.submit(editor, "Resubmit…", body=corrected.decode())
         await console.submit(preview, "Confirm", why="Corrected.")
 
-    assert (shop.texts("labels"), shop.length()) == ([shop.text(label(2))], 0)
+    assert (shop.texts("labels"), shop.length()) == ([shop.text(corrected)], 0)
 
 
 async def test_the_console_needs_a_tick_for_the_risk_of_a_poison_message(shop):

@@ -13,7 +13,6 @@ from typing import cast
 
 from ....app import Service
 from ....app.once import results
-from ....app.once.messages import KEY_PROPERTY
 from ....idempotency import Document, Done, Marker, Reason
 from ....idempotency.once import Once
 from ...audit.trail import DISCARDED, Audit
@@ -26,7 +25,7 @@ from ...pending import Pending, changing
 from ...steps import OTHER_READERS, Step
 from ..age import KeyLifetime
 from ..causes import cause_of
-from ..model import OpenMessage, Selection
+from ..model import Selection
 from ..parked import ParkedEvents
 from .release import with_release
 
@@ -57,6 +56,14 @@ class KeyState(Enum):
     FINISHED = "Its key is finished"
     UNREADABLE = "The state of its key cannot be read"
 
+    @classmethod
+    def of(cls, marker: Marker | None) -> "KeyState":
+        if marker is None:
+            return cls.FREE
+        if marker.claim is None:
+            return cls.FINISHED
+        return cls.STOPPED if marker.claim.refusal else cls.CLAIMED
+
 
 async def find(services: Services) -> list[Pending]:
     functions = services.once_functions
@@ -79,7 +86,8 @@ async def find(services: Services) -> list[Pending]:
 
     found: list[Pending] = []
     for some in batched(parked_at, _READS_AT_ONCE):
-        found += filter(None, await gather(stopped(services, function, key) for function, key in some))
+        items = await gather(resolvable(services, function, key) for function, key in some)
+        found += [item for item in items if item and item.state == IN_DOUBT]
 
     # If parking fails, a stopped key first appears in the list with a later copy.
     listed = [replace(item, since=max(item.since, parked_at[item.owner, item.name])) for item in found]
@@ -96,37 +104,24 @@ def once_name(services: Services, name: str) -> str | None:
     return found.pop() if len(found) == 1 else None
 
 
-def key_of(message: OpenMessage) -> str | None:
-    """Return the digest of a parked message's key, if it has one."""
-    return str(key) if (key := message.delivery.properties.get(KEY_PROPERTY)) else None
+async def marker_of(services: Services, function: str, key: str | None) -> Marker | None:
+    """Read the marker of a key. A message whose key is unknown has none."""
+    found = await _read(services, function, key) if key else None
+    return found[1] if found else None
 
 
-async def marker_of(services: Services, function: str, key: str) -> tuple[Document, Marker] | None:
+async def _read(services: Services, function: str, key: str) -> tuple[Document, Marker] | None:
     async with services.calling(Service.COSMOS):
         return await keys_of(services, function).read(key)
 
 
 async def state_of(services: Services, function: str, key: str | None) -> KeyState:
-    """Read the state of a key. A message whose key is unknown counts as having a free one."""
-    found = await marker_of(services, function, key) if key else None
-    if found is None:
-        return KeyState.FREE
-
-    _, marker = found
-    if marker.claim is None:
-        return KeyState.FINISHED
-    return KeyState.STOPPED if marker.claim.refusal else KeyState.CLAIMED
-
-
-async def stopped(services: Services, function: str, key: str) -> Pending | None:
-    """Return the key if it waits for an operator."""
-    item = await resolvable(services, function, key)
-    return item if item and item.state == IN_DOUBT else None
+    return KeyState.of(await marker_of(services, function, key))
 
 
 async def resolvable(services: Services, function: str, key: str) -> Pending | None:
     """Return the key if it is stopped or finished."""
-    if not _DIGEST.fullmatch(key) or (found := await marker_of(services, function, key)) is None:
+    if not _DIGEST.fullmatch(key) or (found := await _read(services, function, key)) is None:
         return None
     document, marker = found
     stop = marker.claim.refusal if marker.claim else None

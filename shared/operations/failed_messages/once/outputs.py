@@ -6,12 +6,12 @@ so corrected code helps only after the key has been freed.
 
 from contextlib import suppress
 
-from ....app import Service
 from ...commands import Command, freeing_key
 from ...environment.services import Services
 from ...errors import InvalidRequest, ServiceUnavailable
 from ...steps import Step
 from ...text import with_arguments
+from .keys import marker_of
 
 _FREE = (
     "If the host refuses the output that was recorded for it, correct the code, free its key, and resubmit it. "
@@ -32,17 +32,16 @@ async def freeing(services: Services, function: str, key: str | None) -> Step | 
 
     It is only advice, so a failure of the store is ignored.
     """
-    if not (key and repeats_outputs(services, function)):
+    if not repeats_outputs(services, function):
         return None
 
-    found = None
+    marker = None
     with suppress(InvalidRequest, ServiceUnavailable):
-        async with services.calling(Service.COSMOS):
-            found = await services.runtime.once(services.once_functions[function].declaration).read(key)
-    if found is None or found[1].result is None:
+        marker = await marker_of(services, function, key)
+    if marker is None or marker.result is None:
         return None
 
-    return Step(_FREE, freeing_key("dead-letters", function, key), takes_many=True, is_irreversible=True)
+    return Step(_FREE, freeing_key("dead-letters", function, marker.key), takes_many=True, is_irreversible=True)
 
 
 async def with_freeing(services: Services, function: str, key: str | None, text: str) -> str:

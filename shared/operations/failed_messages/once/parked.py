@@ -1,40 +1,27 @@
-"""Sends a message that a `once` function has parked back to the queue that triggers the function.
+"""Reads a message that a `once` function has parked, and says why it cannot return to the function's queue.
 
 Only a queue has no other readers. A copy on a topic or an event hub would also reach functions that are not protected.
 """
 
-import inspect
 import json
 from collections.abc import Mapping
-from contextlib import aclosing
 from dataclasses import replace
-from datetime import UTC, datetime
-from functools import partial
-from pathlib import Path
 from uuid import uuid4
 
-from ....app import Service
 from ....app.once.messages import ID_PROPERTY, KEY_PROPERTY, SOURCE_PROPERTY
-from ....app.once.protected import Protected
 from ....app.once.resubmitted import COPY_OF
-from ....host_rules.app_settings import connection_name
-from ....host_rules.host_json import read_host_settings
+from ....app.once.triggers import is_binary, is_single_queue
 from ....idempotency import Delivery, Marker, Reason
 from ....idempotency.identity.origin import APP, SOURCE
 from ...commands import LIST_CALLS, Action, Command, Part, freeing_key
 from ...environment.services import Services
-from ...environment.sources import Kind, Source, connected
-from ...environment.storage_queues import queue_client, stored_text
-from ...errors import InvalidRequest, first_line
+from ...environment.sources import Kind, Source
 from ...risks import RiskKind
 from ...steps import NO_LONGER_NEEDED, OTHER_READERS, OTHERS_GET_IT, Step
 from ..age import Doubt, doubt_about_failed
-from ..edits import Edit
-from ..model import OpenMessage
+from ..model import FailedMessage, OpenMessage
 from ..prediction import Advice, Prediction
-from ..redelivery import Copy, redelivery_to_queue
-from . import keys as once_keys
-from . import queues as once_queues
+from . import keys, queues
 
 _SEND_BODY = Step(
     "It cannot be resubmitted, because it did not come from a queue. If it is still needed, save its body. Then do "
@@ -80,12 +67,6 @@ _NOT_OURS = (
     "It came from {source}, which this function does not read, so another app has the same name in @app.once. "
     "Repair it with that app's code and settings."
 )
-_REPEAT = "so another copy of the message could run the function again."
-OTHER_KEY = f"It may run under another key, {_REPEAT}"
-UNKNOWN_KEY = (
-    "Its key cannot be computed here, and a copy gets a new id. If identity= reads that id, and not only the body, "
-    "work that was done is repeated."
-)
 _NO_SESSION = "Its queue requires a session id, and none was saved. Find it out, and pass it as the partition key."
 _ONLY_BODY = "Only its body was saved, so the copy lacks the original's subject, properties and other fields."
 _ADDED_PROPERTIES = (KEY_PROPERTY, ID_PROPERTY, SOURCE_PROPERTY, COPY_OF)
@@ -93,59 +74,92 @@ _WITHOUT_BODY = ("httpTrigger", "blobTrigger", "timerTrigger")
 """The triggers for which at most a description of the argument is parked."""
 
 
-async def predict(services: Services, message: OpenMessage, edit: Edit) -> Prediction:
-    function, key = message.failed.consumer, once_keys.key_of(message)
+def source_of(services: Services, function: str) -> Source:
+    """Return the queue that triggers the function. It has no name if the function has no such trigger."""
+    trigger = services.once_functions[function].trigger
+    is_storage = trigger.get("type") == "queueTrigger"
+    return Source(
+        function,
+        Kind.STORAGE_QUEUE if is_storage else Kind.SERVICE_BUS,
+        trigger.get("queueName", ""),
+        sessions=bool(trigger.get("isSessionsEnabled")),
+        connection=trigger.get("connection") or ("Storage" if is_storage else "ServiceBus"),
+        is_binary=is_binary(trigger),
+    )
+
+
+def as_produced(services: Services, source: Source, message: OpenMessage) -> OpenMessage:
+    """Return the message as its producer has sent it. It has no id if that is unknown, or only a placeholder."""
+    parked = message.delivery
+    delivery = replace(
+        queues.without_replaced_fields(source, parked),
+        message_id=str(parked.properties.get(ID_PROPERTY, parked.message_id or "")),
+        properties={name: value for name, value in parked.properties.items() if name not in _ADDED_PROPERTIES},
+    )
+    addresses = queues.addresses_of(parked)
+
+    key = message.failed.key
+    if not (key and ID_PROPERTY in parked.properties):
+        with_id = queues.read(services, source, delivery, **addresses).key
+        with_other_id = queues.read(services, source, replace(delivery, message_id=str(uuid4())), **addresses).key
+
+        # Up to version 0.11.0, a row with a key stored only the key's text, which may or may not be the message id.
+        has_id = with_id == key != with_other_id if key else with_id or not with_other_id
+        if not has_id:
+            delivery = replace(delivery, message_id=None)
+    return replace(message, delivery=delivery, broker_properties=addresses)
+
+
+async def refusal(services: Services, message: OpenMessage) -> Prediction | None:
+    """Return the outcome for a message that needs no copy, or of which none can be sent."""
+    function = message.failed.consumer
     reason = message.failed.reason
-    depends_on_key = reason in (Reason.UNCERTAIN, Reason.UNACCOUNTED)
-    found = await once_keys.marker_of(services, function, key) if key and depends_on_key else None
-    if found:
-        claim = found[1].claim
-        if claim is None and reason == Reason.UNACCOUNTED:
+    is_waiting = reason in (Reason.UNCERTAIN, Reason.UNACCOUNTED)
+    is_mismatch = reason == Reason.FINGERPRINT_MISMATCH
+    marker = await keys.marker_of(services, function, message.failed.key) if is_waiting or is_mismatch else None
+
+    if marker and is_waiting:
+        if marker.claim is None and reason == Reason.UNACCOUNTED:
             why = "Its key is finished, so its output would not be written. If that is missing, free the key first."
-            return Prediction(Advice.SKIP, why, remedy=freeing_key("parked", function, str(key)))
-        if claim is None:
+            return Prediction(Advice.SKIP, why, remedy=freeing_key("parked", function, marker.key))
+        if marker.claim is None:
             return Prediction(Advice.DONE, "Its key is finished.")
-        if claim.refusal:
+        if marker.claim.refusal:
             return Prediction(Advice.SKIP, "Its key is stopped. Resolve that first.", remedy=LIST_CALLS)
 
-    is_mismatch = reason == Reason.FINGERPRINT_MISMATCH
-    held = await once_keys.marker_of(services, function, key) if key and is_mismatch else None
-    if held and (foreign := of_other_app(services, message, held[1])):
+    held = marker if is_mismatch else None
+    if held and (foreign := of_other_app(services, message, held)):
         return Prediction(Advice.SKIP, foreign.advice)
-    if not has_queue(services, function):
-        renaming = for_other_app(services, held[1]) if held else None
-        step = renaming or instead_of_resubmitting(services, message, is_held=held is not None)
-        return Prediction(Advice.SKIP, f"{step.advice} {NO_LONGER_NEEDED}")
+    if has_queue(services, function):
+        return None
 
-    protected = services.once_functions[function]
-    if _has_sessions(protected) and not _edited(services, message, edit).session_id:
+    renaming = for_other_app(services, held) if held else None
+    step = renaming or instead_of_resubmitting(services, message, is_held=held is not None)
+    return Prediction(Advice.SKIP, f"{step.advice} {NO_LONGER_NEEDED}")
+
+
+def with_losses(source: Source, message: OpenMessage, copy: Delivery, prediction: Prediction) -> Prediction:
+    """Take into account that the copy lacks the fields that its row did not keep."""
+    if source.sessions and not copy.session_id:
         resubmit = Command(Action.RESUBMIT, (message.failed.name,), "parked", edits=(Part.SESSION_ID,))
         return Prediction(Advice.SKIP, _NO_SESSION, remedy=resubmit)
 
-    sent = Prediction(Advice.SEND, "It is sent to its queue as a new message.", has_no_marker=True)
-    return sent.with_risk(RiskKind.CHANGED_COPY, _ONLY_BODY if _has_only_body(protected, message.delivery) else "")
+    # Up to version 0.12.0, the row of a Service Bus SDK message had none of its fields, not even its time or id.
+    parked = message.delivery
+    has_only_body = source.kind is Kind.SERVICE_BUS and not (parked.enqueued_at or ID_PROPERTY in parked.properties)
+    return prediction.with_risk(RiskKind.CHANGED_COPY, _ONLY_BODY if has_only_body else "")
 
 
-def _has_only_body(function: Protected, parked: Delivery) -> bool:
-    """Up to version 0.12.0, the row of a Service Bus SDK message had none of its fields, not even its time or id."""
-    is_service_bus = function.trigger["type"] == "serviceBusTrigger"
-    return is_service_bus and parked.enqueued_at is None and ID_PROPERTY not in parked.properties
-
-
-async def doubt_about_key(services: Services, message: OpenMessage, *, is_edited: bool = False) -> Doubt | None:
+async def doubt_about_key(services: Services, message: FailedMessage, *, is_edited: bool = False) -> Doubt | None:
     """Return why a parked message's key may have expired, or None if it cannot have, or is still stored."""
-    function = message.failed.consumer
-    key = once_keys.key_of(message)
-    lifetime = once_keys.lifetime_of_keys(services, function)
-    doubt = doubt_about_failed(lifetime, message.failed, ignores_mismatch=is_edited)
-    is_stored = doubt and key and await once_keys.marker_of(services, function, key)
-    return None if is_stored else doubt
+    lifetime = keys.lifetime_of_keys(services, message.consumer)
+    doubt = doubt_about_failed(lifetime, message, ignores_mismatch=is_edited)
+    return None if doubt and await keys.marker_of(services, message.consumer, message.key) else doubt
 
 
 def has_queue(services: Services, function: str) -> bool:
     """Whether a queue triggers the function, with one message at a time."""
-    trigger = services.once_functions[function].trigger
-    return "queueName" in trigger and str(trigger.get("cardinality")).upper() != "MANY"
+    return is_single_queue(services.once_functions[function].trigger)
 
 
 def instead_of_resubmitting(services: Services, message: OpenMessage, *, is_held: bool) -> Step:
@@ -197,119 +211,3 @@ def _is_structured(body: bytes) -> bool:
         return isinstance(json.loads(body), dict | list)
     except (ValueError, RecursionError):
         return False
-
-
-async def copy_of(services: Services, message: OpenMessage, edit: Edit) -> tuple[Delivery, str]:
-    """Return the copy to send, and a risk if it may not get the parked message's key.
-
-    The copy has a new id, because duplicate detection would drop the original's. A property can link the copy to the
-    old id, so that `identity` and `fingerprint` still see it. The first row that fits decides:
-
-        Case                                                 Link   Risk
-        the id is not chosen, and a link would not help      no     if the key differs, except in a corrected mismatch
-        a mismatch, whose key is still held                  no     unless the operator has corrected the message
-        the operator has chosen the id                       no     if the key differs
-        any other                                            yes    if the key differs
-
-    So only a mismatch gives up its key. If other content holds the key of any other message, its copy is parked as a
-    mismatch, and the operator is then told to compare the two.
-    """
-    function = message.failed.consumer
-    parked = message.delivery
-    key = once_keys.key_of(message)
-    read = partial(once_queues.read, services, function)
-
-    edited = _edited(services, message, edit)
-    properties = {name: value for name, value in edited.properties.items() if name not in _ADDED_PROPERTIES}
-    new_id = edit.new_id or str(uuid4())
-    unlinked = replace(edited, message_id=new_id, properties=properties, enqueued_at=datetime.now(UTC))
-    without_link = read(unlinked)
-    risk_without_link = OTHER_KEY if key and without_link.key != key else ""
-
-    # Up to version 0.11.0, a row with a key stored only the key's text, which may or may not be the message id.
-    has_stored_id = ID_PROPERTY in parked.properties
-    linked = once_queues.linked_to(str(parked.properties.get(ID_PROPERTY, parked.message_id or "")), unlinked)
-    with_link = read(linked)
-
-    if without_link.key and with_link == without_link:
-        link_helps = False
-    elif not key:
-        is_placeholder = without_link.key and not with_link.key
-        link_helps = not is_placeholder
-    else:
-        link_helps = has_stored_id or (without_link.key != key and read(parked).key == key)
-
-    async def is_contested(candidate: str | None) -> bool:
-        is_mismatch = message.failed.reason == Reason.FINGERPRINT_MISMATCH
-        return bool(is_mismatch and candidate and await once_keys.marker_of(services, function, candidate))
-
-    is_corrected = replace(edit, partition_key=None)  # A partition key may only name the message's session.
-    if not edit.new_id and not link_helps:
-        # Further copies of a mismatch cannot run either, so giving it an id of its own doubles nothing.
-        return unlinked, "" if is_corrected and await is_contested(key) else risk_without_link
-
-    if await is_contested(with_link.key or key):
-        return unlinked, "" if is_corrected else OTHER_KEY
-
-    if edit.new_id:
-        return unlinked, risk_without_link
-
-    return linked, OTHER_KEY if key and with_link.key != key else ""
-
-
-def _edited(services: Services, message: OpenMessage, edit: Edit) -> Delivery:
-    """Return the message as its producer sent it, with the operator's edits."""
-    function = services.once_functions[message.failed.consumer]
-    sent = once_queues.without_replaced_fields(function.trigger, message.delivery)
-    edited = edit.apply_content(sent)
-
-    # Up to version 0.12.0, a row did not store the session id. Service Bus requires a partition key to equal it.
-    if _has_sessions(function) and not edited.session_id:
-        return replace(edited, session_id=edited.partition_key)
-    return edited
-
-
-async def send(services: Services, message: OpenMessage, copy: Delivery) -> None:
-    function = services.once_functions[message.failed.consumer]
-    trigger = function.trigger
-    if trigger["type"] == "queueTrigger":
-        await _send_to_storage_queue(services, function, copy)
-        return
-
-    source = Source(message.failed.consumer, Kind.SERVICE_BUS, connection=trigger.get("connection") or "ServiceBus")
-    addressed = Copy(replace(message, broker_properties=once_queues.addresses_of(copy)), copy)
-    async with (
-        connected(services, source) as broker,
-        aclosing(redelivery_to_queue(broker, trigger["queueName"], sessions=_has_sessions(function))) as redelivery,
-    ):
-        try:
-            await redelivery.check(addressed)
-        except ValueError as error:
-            raise InvalidRequest(f"The broker would refuse {message.failed.name}: {first_line(error)}.") from error
-        await redelivery.deliver([addressed])
-
-
-async def _send_to_storage_queue(services: Services, function: Protected, copy: Delivery) -> None:
-    trigger = function.trigger
-    queue = trigger["queueName"]
-    settings = services.target.settings
-    connection = connection_name(settings, trigger.get("connection") or "Storage", is_service_bus=False)
-    text = stored_text(copy.body, uses_base64=uses_base64(function, settings))
-
-    source = Source(function.declaration.name, Kind.STORAGE_QUEUE, connection=connection)
-    async with (
-        services.calling(Service.STORAGE, queue, connection=connection),
-        connected(services, source) as broker,
-        queue_client(broker, queue) as client,
-    ):
-        await client.send_message(text)
-
-
-def _has_sessions(function: Protected) -> bool:
-    return bool(function.trigger.get("isSessionsEnabled"))
-
-
-def uses_base64(function: Protected, settings: Mapping[str, str]) -> bool:
-    folders = Path(inspect.getfile(function.wrapper)).parents
-    folder = next((each for each in folders if (each / "host.json").exists()), None)
-    return (read_host_settings(settings, folder) or {}).get("extensions:queues:messageencoding", "").lower() != "none"

@@ -63,9 +63,7 @@ def by_name(services: Services) -> dict[str, PoisonQueue]:
     sources = [each for each in once_sources(services) if each.kind is Kind.STORAGE_QUEUE]
     if not sources:
         return {}
-    taken = {*services.consumers, *services.once_functions, *services.topology.queues}
-    for other in once_queues.by_name(services).values():
-        taken |= once_queues.other_names(services, other)
+    taken = {*services.consumers, *services.once_functions, *services.topology.queues, *once_queues.all_names(services)}
     found: dict[str, PoisonQueue] = {}
     for source in sources:
         queue = _resolved(services, source.entity)

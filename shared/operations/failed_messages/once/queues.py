@@ -1,28 +1,38 @@
-"""Names the Service Bus entities that `once` functions read, and computes the keys of their messages."""
+"""Names the Service Bus entities that `once` functions read, and reads a queue's message as its function would."""
 
+import inspect
 import json
 import re
 from collections import Counter
-from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime
+from pathlib import Path
 from typing import Any
+from uuid import uuid4
 
-from azure.functions import QueueMessage
+from azure.functions.queue import QueueMessage
 from azure.functions.servicebus import ServiceBusMessage
 
 from ....app import SettingsError
 from ....app.configuration.names import resolve
 from ....app.once import messages
-from ....app.once.messages import ADDRESSES
-from ....app.once.protected import Protected
-from ....app.once.resubmitted import COPY_OF
-from ....app.once.triggers import is_binary
-from ....idempotency import DeduplicationKey, Delivery, Fingerprint, Rejection
+from ....app.once.messages import ADDRESSES, Fingerprints
+from ....host_rules.host_json import read_host_settings
+from ....idempotency import DeduplicationKey, Delivery, Rejection
+from ...commands import Part
 from ...environment.services import Services
 from ...environment.sources import Kind, Source, once_sources
+from ...times import EARLIEST, LATEST
+from ..model import OpenMessage
 
+NOT_BASE64 = "It is not base64, which the host expects, so the function was not called."
+_ENCODE = (
+    'If all producers send plain text, set messageEncoding to "none" in host.json, and deploy. '
+    "Otherwise resubmit it with a body, which is then encoded."
+)
+_NOT_UTF8 = "It is not UTF-8, which the host expects, so it would fail again."
+_CONVERT = "Have the producer send UTF-8, and resubmit the message with its body in that encoding."
 _TEXT_FIELDS = {
     name.replace("_", ""): name
     for name in (
@@ -53,70 +63,88 @@ def other_names(services: Services, source: Source) -> set[str]:
     return names
 
 
-def key_of(services: Services, source: Source, delivery: Delivery, **metadata: Any) -> DeduplicationKey | None:
-    """Return None if `identity` fails, or if it receives something other than the trigger's message."""
-    function = services.once_functions[source.owner]
-    if message := _argument_of(function, source, delivery, metadata):
-        with suppress(Rejection):
-            return messages.key_of(function.declaration, message)
-    return None
-
-
-def _argument_of(function: Protected, source: Source, delivery: Delivery, metadata: dict[str, Any]) -> object:
-    """Return the trigger's message, or None for a helper, whose argument is unknown."""
-    if not function.trigger:
-        return None
-    replaced = {} if source.is_binary else _fields_in(delivery.body)
-    return _service_bus_message(delivery, **metadata | replaced)
+def all_names(services: Services) -> set[str]:
+    """Return the `other_names` of all entities."""
+    return {name for source in by_name(services).values() for name in other_names(services, source)}
 
 
 @dataclass(frozen=True, slots=True)
 class Reading:
-    """What `identity` and `fingerprint` make of a message on this machine. Each value is None if its function fails."""
+    """What `identity` and `fingerprint` make of a message on this machine. A value is None if its function fails."""
 
-    key: str | None
-    fingerprint: Fingerprint | None
-
-
-def read(services: Services, name: str, delivery: Delivery) -> Reading:
-    """Compute the key's digest and the fingerprint that a function with a queue trigger would give a message."""
-    function = services.once_functions[name]
-    message: object
-    if function.trigger["type"] == "queueTrigger":
-        message = QueueMessage(id=delivery.message_id, body=delivery.body)
-    else:
-        message = _service_bus_message(delivery, **_replaced_fields(function.trigger, delivery.body))
-    return _reading(function, message)
+    key: str | None = None
+    fingerprints: Fingerprints | None = None
+    problem: str = ""
+    """The description with which the message would be parked, unless the code or a service is at fault."""
 
 
-def read_from(services: Services, source: Source, delivery: Delivery, **metadata: Any) -> Reading:
-    """Like `read`, but for the `once` function or helper that reads a Service Bus entity."""
+def read(services: Services, source: Source, delivery: Delivery, **metadata: Any) -> Reading:
+    """Compute the key's digest and the fingerprints. Those of a helper are unknown, because its argument is."""
     function = services.once_functions[source.owner]
-    message = _argument_of(function, source, delivery, metadata)
-    return _reading(function, message) if message else Reading(None, None)
+    if not function.trigger:
+        return Reading()
 
-
-def _reading(function: Protected, message: object) -> Reading:
-    key = fingerprint = None
-    with suppress(Rejection):
+    message = _triggered(source, delivery, metadata)
+    key = None
+    try:
         key = messages.key_of(function.declaration, message).digest
-        fingerprint, _ = messages.fingerprints_of(function.declaration, message)
-    return Reading(key, fingerprint)
+        return Reading(key, messages.fingerprints_of(function.declaration, message))
+    except Rejection as rejection:
+        error = rejection.__cause__
+        is_fault_of_code = isinstance(error, Exception) and (
+            messages.is_basic_fault(error) or messages.is_other_fault(error, function.trigger["type"], message)
+        )
+        return Reading(key, problem="" if is_fault_of_code else rejection.description)
 
 
-def accepts(services: Services, name: str, delivery: Delivery) -> bool:
-    """Whether a function with a queue trigger can now compute the key and fingerprint of a message that it parked."""
-    return read(services, name, delivery).fingerprint is not None
+def key_of(services: Services, source: Source, delivery: Delivery, **metadata: Any) -> DeduplicationKey | None:
+    """Return None if `identity` fails, or if it receives something other than the trigger's message."""
+    function = services.once_functions[source.owner]
+    if function.trigger:
+        with suppress(Rejection):
+            return messages.key_of(function.declaration, _triggered(source, delivery, metadata))
+    return None
 
 
-def linked_to(original_id: str, copy: Delivery) -> Delivery:
-    """Add the property that shows `identity` and `fingerprint` the original's id in place of the copy's."""
-    return replace(copy, properties={**copy.properties, COPY_OF: f"{copy.message_id} {original_id}"})
+def lasting_key(services: Services, source: Source, body: bytes) -> DeduplicationKey | None:
+    """Return the key that every message with this body has in a Storage queue, whatever its id and time."""
+    early, late = (
+        key_of(services, source, Delivery(source="", message_id=None, body=body, enqueued_at=time))
+        for time in (EARLIEST, LATEST)
+    )
+    return early if early == late else None
 
 
-def without_replaced_fields(trigger: Mapping[str, Any], parked: Delivery) -> Delivery:
+def part_with_id(services: Services, source: Source, message: Delivery) -> Part:
+    """Return what an operator must edit to give a message another key."""
+    keys = {key_of(services, source, replace(message, message_id=str(uuid4()))) for _ in range(2)}
+    return Part.MESSAGE_ID if len(keys) > 1 else Part.BODY
+
+
+def uses_base64(services: Services, source: Source) -> bool:
+    """Whether the host expects base64 in Storage queues."""
+    folders = Path(inspect.getfile(services.once_functions[source.owner].wrapper)).parents
+    folder = next((each for each in folders if (each / "host.json").exists()), None)
+    host = read_host_settings(services.target.settings, folder) or {}
+    return host.get("extensions:queues:messageencoding", "").lower() != "none"
+
+
+def why_unbound(source: Source, message: OpenMessage, new_body: bytes | None = None) -> tuple[str, str] | None:
+    """Return the cause and its remedy, if the host cannot pass a Storage queue's message to its function."""
+    if new_body is None and message.failed.description == NOT_BASE64:
+        return NOT_BASE64, _ENCODE
+
+    if source.kind is Kind.STORAGE_QUEUE and not source.is_binary:
+        try:
+            (message.delivery.body if new_body is None else new_body).decode()
+        except UnicodeDecodeError:
+            return _NOT_UTF8, _CONVERT
+    return None
+
+
+def without_replaced_fields(source: Source, parked: Delivery) -> Delivery:
     """Remove a session id or partition key that the host may have taken from the body, and not from the broker."""
-    replaced = _replaced_fields(trigger, parked.body)
+    replaced = _replaced_fields(source, parked.body)
     if parked.session_id == replaced.get("session_id"):
         parked = replace(parked, session_id=None)
     if parked.partition_key == replaced.get("partition_key"):
@@ -129,7 +157,12 @@ def addresses_of(delivery: Delivery) -> dict[str, Any]:
     return {ADDRESSES[name]: value for name, value in delivery.system_properties.items() if name in ADDRESSES}
 
 
-def _service_bus_message(delivery: Delivery, **metadata: Any) -> ServiceBusMessage:
+def _triggered(source: Source, delivery: Delivery, metadata: dict[str, Any]) -> object:
+    """Return the message that the host would pass. A Storage queue gives each message a new id."""
+    if source.kind is Kind.STORAGE_QUEUE:
+        time = delivery.enqueued_at
+        return QueueMessage(id=str(uuid4()), body=delivery.body, dequeue_count=1, insertion_time=time)  # type: ignore[no-untyped-call]
+
     fields: dict[str, Any] = {
         "body": delivery.body,
         "message_id": delivery.message_id or "",
@@ -143,15 +176,13 @@ def _service_bus_message(delivery: Delivery, **metadata: Any) -> ServiceBusMessa
         "session_id": delivery.session_id,
         "enqueued_time_utc": delivery.enqueued_at,
     }
-    return ServiceBusMessage(**fields | addresses_of(delivery) | metadata)
+    return ServiceBusMessage(**fields | metadata | _replaced_fields(source, delivery.body))
 
 
-def _replaced_fields(trigger: Mapping[str, Any], body: bytes) -> dict[str, str]:
-    return {} if is_binary(trigger) else _fields_in(body)
-
-
-def _fields_in(body: bytes) -> dict[str, str]:
+def _replaced_fields(source: Source, body: bytes) -> dict[str, Any]:
     """Under a text trigger, the host replaces a message's fields with the body's members, such as `messageId`."""
+    if source.is_binary:
+        return {}
     try:
         members = json.loads(body.decode(errors="replace")).items()
     except (ValueError, RecursionError, AttributeError):

@@ -1,0 +1,66 @@
+"""What a `once` function sees of a Service Bus message that an operator has resubmitted under a new id."""
+
+import json
+
+import azure.functions as func
+import pytest
+from azure.functions.meta import Datum
+from azure.functions.servicebus import ServiceBusMessageInConverter
+
+from shared.app import IdempotentApp
+from shared.app.once.resubmitted import COPY_OF
+from shared.testing import Harness
+
+
+def triggered(message_id, properties, body):
+    datum = Datum(json.dumps(properties), "json")
+    metadata = {"MessageId": Datum(message_id, "string"), "ApplicationProperties": datum, "UserProperties": datum}
+    return ServiceBusMessageInConverter.decode(Datum(json.dumps(body), "string"), trigger_metadata=metadata)
+
+
+def copy_and_original(body):
+    return triggered("new", {COPY_OF: "new first"}, body), triggered("first", {}, body)
+
+
+@pytest.mark.parametrize("body", [{}, {"subject": "A field that replaces other metadata."}])
+async def test_a_function_can_pass_its_message_on_to_a_helper(body):
+    app = IdempotentApp()
+    seen = []
+
+    @app.once("charge", identity=lambda message: message.message_id, fingerprint="content", in_doubt="repeat")
+    def charge(message):
+        seen.append((message.message_id, message.metadata["MessageId"], isinstance(message, func.ServiceBusMessage)))
+
+    @app.service_bus_queue_trigger("message", "Bus", "orders")
+    @app.once("order", identity=lambda message: message.message_id, in_doubt="repeat")
+    def order(message: func.ServiceBusMessage):
+        charge(message)
+
+    harness = Harness(app)
+    for message in copy_and_original(body):
+        await harness.call(order, message)
+    assert seen == [("first", "first", True)]
+
+
+@pytest.mark.parametrize("is_keyword", [False, True])
+async def test_a_helper_sees_the_original_id_in_any_argument_and_its_caller_does_not(is_keyword):
+    app = IdempotentApp()
+    in_helper = []
+    in_caller = []
+
+    @app.once("charge", identity=str, fingerprint=lambda _order, message: message.message_id, in_doubt="repeat")
+    def charge(_order, message):
+        in_helper.append(message.message_id)
+
+    @app.service_bus_queue_trigger("message", "Bus", "orders")
+    def order(message: func.ServiceBusMessage):
+        if is_keyword:
+            charge("order-7", message=message)
+        else:
+            charge("order-7", message)
+        in_caller.append(message.message_id)
+
+    harness = Harness(app)
+    for message in copy_and_original({}):
+        await harness.call(order, message)
+    assert (in_helper, in_caller, harness.rejected()) == (["first"], ["new", "first"], [])
