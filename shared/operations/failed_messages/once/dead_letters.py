@@ -1,7 +1,7 @@
 """Advises on a message of a `once` function that was dead-lettered or poisoned, from the state of its key."""
 
 from collections.abc import Mapping, Sequence
-from dataclasses import replace
+from dataclasses import dataclass, replace
 
 from ...commands import Action, Command, Options, saving_body
 from ...environment.services import Services
@@ -37,19 +37,19 @@ _ADVICE = {
 }
 
 
+@dataclass(slots=True)
 class KeyStates:
     """Reads the states of a function's keys for advice, which must not fail a command if the store is unavailable."""
 
-    def __init__(self, services: Services, owner: str) -> None:
-        self._services = services
-        self._owner = owner
-        self._has_failed = False
+    services: Services
+    owner: str
+    _has_failed: bool = False
 
     async def of(self, message: FailedMessage) -> KeyState:
         if self._has_failed:  # Each further message would wait for its own timeout.
             return KeyState.UNREADABLE
         try:
-            return await once_keys.state_of(self._services, self._owner, message.key)
+            return await once_keys.state_of(self.services, self.owner, message.key)
         except (InvalidRequest, ServiceUnavailable):
             self._has_failed = True
             return KeyState.UNREADABLE

@@ -10,7 +10,6 @@ from ...commands import Command, freeing_key
 from ...environment.services import Services
 from ...errors import InvalidRequest, ServiceUnavailable
 from ...steps import Step
-from ...text import with_arguments
 from .keys import marker_of
 
 _FREE = (
@@ -42,12 +41,6 @@ async def freeing(services: Services, function: str, key: str | None) -> Step | 
         return None
 
     return Step(_FREE, freeing_key("dead-letters", function, marker.key), takes_many=True, is_irreversible=True)
-
-
-async def with_freeing(services: Services, function: str, key: str | None, text: str) -> str:
-    """Add the same advice to the text that describes a resubmission."""
-    step = await freeing(services, function, key)
-    return f"{text} {with_arguments(step.advice, step.arguments)}" if step else text
 
 
 def finding_keys(listing: Command) -> Step:
