@@ -44,13 +44,8 @@ def versions_of(items: Iterable[Versioned]) -> dict[str, str]:
     return {item.place: item.version for item in items}
 
 
-def is_as_shown(item: Versioned, shown: Shown | None) -> bool:
-    """`shown` is None if nothing was shown, as for a script."""
-    return shown is None or shown.get(item.place) == item.version
-
-
 def require_as_shown(items: Iterable[Versioned], shown: Shown | None) -> None:
     """Raise `Outdated` if one of the items has changed, or was not shown at all."""
     for item in items:
-        if not is_as_shown(item, shown):
+        if shown is not None and shown.get(item.place) != item.version:  # Nothing is shown to a script.
             raise Outdated(CHANGED, name=item.name)
