@@ -18,6 +18,8 @@ GROUPS = (
     "idempotency/retries/test_scenarios_slow",
     "idempotency/retries/test_incidents_slow",
     "acceptance/test_runbook",
+    "console/test_every_state",
+    "local/test_dev_(data|advance)",
     "simulation/test_schedules_together",
     "acceptance/test_(bulk|console|operators)",
     "idempotency/retries/test_stall_cases_slow",
