@@ -113,8 +113,11 @@ def test_a_broker_that_restarts_behaves_like_one_that_does_not(tmp_path, kind, s
     for _ in range(200):
         assert restarted.act(copy(draw)) == steady.act(draw)
         restarted.disk.commit()
-        clock.advance(draw.choice([0, 0, 0, 0, 1, 20, 100]) if draw.random() < 0.98 else 3600)
-        if draw.random() < 0.2:
+        expires_all = draw.random() < 0.02
+        clock.advance(3600 if expires_all else draw.choice([0, 0, 0, 0, 1, 20, 100]))
+        if expires_all:
+            assert restarted.contents() == steady.contents()
+        if expires_all or draw.random() < 0.2:
             restarted.disk.close()
             restarted = kind(clock, Disk(tmp_path / "kept.sqlite"))
         assert restarted.contents() == steady.contents()
