@@ -19,7 +19,7 @@ from .test_console_steps import APP  # noqa: F401
 NAVIGATION = '<nav aria-label="Pages">'
 
 
-async def test_an_unexpected_error_gives_a_page_with_the_navigation(console, monkeypatch, caplog):
+async def test_an_unexpected_error_gives_a_page_with_the_navigation(console, monkeypatch, capsys):
     async def broken(_):
         raise KeyError("a guest's name")
 
@@ -29,7 +29,7 @@ async def test_an_unexpected_error_gives_a_page_with_the_navigation(console, mon
     page = await console.get("/sessions", 500)
 
     assert (NAVIGATION in page, "KeyError" in page, "guest" in page) == (True, True, False)
-    assert [record.exc_info[0] for record in caplog.records if record.exc_info] == [KeyError]
+    assert "\nKeyError" in capsys.readouterr().err
 
 
 async def two_sessions(hotel):
@@ -71,10 +71,13 @@ async def two_steps(hotel):
     ],
 )
 async def test_an_item_that_cannot_be_shown_does_not_hide_the_others(
-    hotel, console, monkeypatch, caplog, path, arrange
+    hotel, console, monkeypatch, capsys, path, arrange
 ):
+    failures = []
+
     def failing(text, keep):
-        if "faulty" in text and "could not be shown" not in caplog.text:
+        if "faulty" in text and not failures:
+            failures.append(text)
             raise KeyError(text)
         return text
 
@@ -85,7 +88,7 @@ async def test_an_item_that_cannot_be_shown_does_not_hide_the_others(
     page = await console.get(path)
 
     assert (page.count("could not be shown"), "healthy" in page) == (1, True)
-    assert KeyError in [record.exc_info[0] for record in caplog.records if record.exc_info]
+    assert "\nKeyError" in capsys.readouterr().err
 
 
 async def test_a_form_that_is_too_large_gets_a_page(hotel, console):
