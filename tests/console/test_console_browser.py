@@ -207,7 +207,7 @@ async def test_the_editor_does_not_erase_a_handlers_change(hotel, page):
     assert (await hotel.rooms.read("8", "total")).body["view"] == "sea"
 
 
-async def test_a_reload_after_an_outage_tries_again_with_the_typed_result_and_reason(hotel, page, monkeypatch):
+async def test_another_try_after_an_outage_has_the_typed_result_and_reason(hotel, page, monkeypatch):
     await reject(hotel, IN_DOUBT)
     await click(page, "Effects", "Idempotency key")
     await page.writes("result", '{"chargeId": "ch-77"}')
@@ -219,9 +219,10 @@ async def test_a_reload_after_an_outage_tries_again_with_the_typed_result_and_re
     with monkeypatch.context() as outage:
         outage.setattr(Services, "write_row", unreachable)
         await confirm(page, "The provider has it.", "The storage account is down.")
-    assert await page.reads("why") == "The provider has it."
     await page.reloads()
-    await page.shows("1 resolved as done")
+    await page.shows("The storage account is down.")
+    assert await page.reads("why") == "The provider has it."
+    await click(page, "Try again", "1 resolved as done")
 
     [action] = await find_actions(hotel.services)
     assert (action.why, action.parameters["result"]) == ("The provider has it.", {"chargeId": "ch-77"})
