@@ -1,4 +1,4 @@
-"""Runs an app of docs/examples under `dev`, and follows its transcript, and then those that the manual shows."""
+"""Runs an app of docs/examples under `dev`, and follows the transcripts that the manual shows, and then its own."""
 
 import re
 from pathlib import Path
@@ -19,6 +19,6 @@ def test_an_example_gives_the_output_of_its_transcript(transcript, environment, 
     manual = "".join(guide.read_text() for guide in sorted(ROOT.glob("docs/*.md")))
     shown = re.findall(rf'^```console title="{transcript.stem}.py"\n(.*?)^```$', manual, re.MULTILINE | re.DOTALL)
     blocks = "".join(f"```console\n{block}```\n" for block in shown)
-    page.write_text(f'```python title="function_app.py"\n{source}```\n{transcript.read_text()}{blocks}')
+    page.write_text(f'```python title="function_app.py"\n{source}```\n{blocks}{transcript.read_text()}')
 
     follow(page, tmp_path, environment)
