@@ -47,7 +47,7 @@ EQUAL_IDS = replace(SEARCH, draw=draw_with_equal_ids)
 SEEDS = {
     "first": (EQUAL_IDS, [2, 3], {"slots", "opened"}),
     "all": (WITHOUT_OUTAGES, [*range(4, 30), 40, 58, 161, 441, 629, 976, 1050, 1158, 3647, 4169, 7120066], REACHED),
-    "given up": (replace(SEARCH, draw=lambda _: GIVEN_UP), range(3), {"warned of a dropped copy"}),
+    "given up": (replace(SEARCH, draw=lambda _: GIVEN_UP), [0, 1, 2, 5], {"warned of a dropped copy"}),
     "outages": (EQUAL_IDS, [7, 9, 11, 25, 29, 65, 243], {"Failed", *(f"{name} failed" for name in FUNCTIONS)}),
     "shared partitions": (replace(SEARCH, draw=draw_without_versions), SHARED_SEEDS, REACHED_IF_SHARED),
     "strict versions": (SEARCH, VERSION_SEEDS, REACHED_WITH_VERSIONS),
