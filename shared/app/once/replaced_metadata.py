@@ -93,11 +93,11 @@ def mistake_in(
 def _replaced_in(message: Any) -> Iterator[tuple[str, tuple[str, ...]]]:
     for kind, metadata in _METADATA.items():
         if isinstance(message, kind):
-            fields = _fields_of(message.get_body())  # type: ignore[attr-defined]
+            fields = fields_of(message.get_body())  # type: ignore[attr-defined]
             yield from ((name, attributes) for name, attributes in metadata.items() if name.lower() in fields)
 
 
-def _fields_of(body: bytes) -> set[str]:
+def fields_of(body: bytes) -> set[str]:
     """Return the names of a JSON object's fields in lower case. The host ignores those with null or an array."""
     with suppress(ValueError, RecursionError):
         if isinstance(fields := json.loads(body.decode()), dict):

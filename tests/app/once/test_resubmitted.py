@@ -8,6 +8,7 @@ from azure.functions.meta import Datum
 from azure.functions.servicebus import ServiceBusMessageInConverter
 
 from shared.app import IdempotentApp
+from shared.app.once.messages import ID_PROPERTY, to_park
 from shared.app.once.resubmitted import COPY_OF
 from shared.testing import Harness
 
@@ -15,6 +16,8 @@ from shared.testing import Harness
 def triggered(message_id, properties, body):
     datum = Datum(json.dumps(properties), "json")
     metadata = {"MessageId": Datum(message_id, "string"), "ApplicationProperties": datum, "UserProperties": datum}
+    for name in metadata.keys() & {field[0].upper() + field[1:] for field in body}:
+        metadata[name] = Datum(json.dumps(body[name[0].lower() + name[1:]]), "json")
     return ServiceBusMessageInConverter.decode(Datum(json.dumps(body), "string"), trigger_metadata=metadata)
 
 
@@ -22,7 +25,10 @@ def copy_and_original(body):
     return triggered("new", {COPY_OF: "new first"}, body), triggered("first", {}, body)
 
 
-@pytest.mark.parametrize("body", [{}, {"subject": "A field that replaces other metadata."}])
+REPLACING_BODIES = [{"applicationProperties": {"own": "field"}}, {"userProperties": {"own": "field"}}]
+
+
+@pytest.mark.parametrize("body", [{}, {"subject": "A field that replaces other metadata."}, *REPLACING_BODIES])
 async def test_a_function_can_pass_its_message_on_to_a_helper(body):
     app = IdempotentApp()
     seen = []
@@ -40,6 +46,15 @@ async def test_a_function_can_pass_its_message_on_to_a_helper(body):
     for message in copy_and_original(body):
         await harness.call(order, message)
     assert seen == [("first", "first", True)]
+
+
+@pytest.mark.parametrize("body", REPLACING_BODIES)
+def test_a_parked_copy_keeps_the_brokers_properties_and_not_the_bodys(body):
+    copy, _ = copy_and_original(body)
+
+    parked = to_park("order", None, copy).keywords["delivery"]
+
+    assert parked.properties == {COPY_OF: "new first", ID_PROPERTY: "first"}
 
 
 @pytest.mark.parametrize("is_keyword", [False, True])

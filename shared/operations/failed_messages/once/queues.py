@@ -40,6 +40,7 @@ _TEXT_FIELDS = {
         *("subject", "label", "to", "reply_to", "reply_to_session_id"),
     )
 }
+_OBJECT_FIELDS = {"applicationproperties": "application_properties", "userproperties": "user_properties"}
 _TIME = re.compile(r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(\.\d{1,7})?(Z|[+-]\d\d:?\d\d)?")
 
 
@@ -187,11 +188,14 @@ def _replaced_fields(source: Source, body: bytes) -> dict[str, Any]:
         members = json.loads(body.decode(errors="replace")).items()
     except (ValueError, RecursionError, AttributeError):
         return {}
-    return {
-        _TEXT_FIELDS[name.lower()]: _as_text(value)
-        for name, value in members
-        if name.lower() in _TEXT_FIELDS and isinstance(value, str | int | float)
-    }
+
+    replaced: dict[str, Any] = {}
+    for name, value in members:
+        if isinstance(value, str | int | float) and (field := _TEXT_FIELDS.get(name.lower())):
+            replaced[field] = _as_text(value)
+        elif isinstance(value, dict) and (field := _OBJECT_FIELDS.get(name.lower())):
+            replaced[field] = value
+    return replaced
 
 
 def _as_text(member: str | float) -> str:
