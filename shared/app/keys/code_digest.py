@@ -22,7 +22,15 @@ from .syntax_text import syntax_text
 
 type _Function = ast.FunctionDef | ast.AsyncFunctionDef | ast.Lambda
 
-_NOT_THE_APP = (Path(__file__).resolve().parents[2] / "idempotency", Path(sysconfig.get_path("stdlib")).resolve())
+_LIBRARY = (
+    *("__init__.py", "app", "cli", "console", "host_rules", "idempotency", "network", "operations"),
+    *("parking", "relay", "stores", "telemetry", "testing", "timers", "transports"),
+)
+"""In a clone, the package's folder also holds the sample and the owner's code, which belong to the app."""
+_NOT_THE_APP = (
+    *(Path(__file__).resolve().parents[2] / name for name in _LIBRARY),
+    Path(sysconfig.get_path("stdlib")).resolve(),
+)
 
 
 @dataclass(frozen=True, slots=True)
