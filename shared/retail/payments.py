@@ -1,10 +1,10 @@
 """Subscribes to placed orders, charges each order once, and stores the receipt in the order's partition."""
 
+import re
 from datetime import timedelta
 from typing import Any, Protocol
 
 from ..app import IdempotentBlueprint
-from ..app.configuration.connection_strings import is_url
 from ..idempotency import Claims, Done, Effect, Json, Origin, UnitOfWork
 from .entities import order_events, orders
 from .events import OrderPlaced, order_of, payment_declined, payment_taken
@@ -20,9 +20,15 @@ After a crash, Service Bus redelivers the message when its one-minute lock ends.
 expired by then. `skew` allows for differences between the workers' clocks, which are far below five seconds.
 """
 
+
+def is_base_url(text: str) -> bool:
+    """The client appends paths to this URL, and credentials do not belong in it."""
+    return re.fullmatch(r"https?://[^\s/@?#]+(/[^\s@?#]*)?", text, re.IGNORECASE) is not None
+
+
 blueprint = IdempotentBlueprint()
 provider_url = blueprint.setting(
-    "PaymentsUrl", check=is_url, expected="a URL like https://payments.example.com/v1, without user and query"
+    "PaymentsUrl", check=is_base_url, expected="a URL like https://payments.example.com/v1, without user and query"
 )
 provider = blueprint.dependency(lambda: HttpPayments(lambda: provider_url.value), close=HttpPayments.close)
 
