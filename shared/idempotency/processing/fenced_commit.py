@@ -65,7 +65,7 @@ class FencedCommit:
         try:
             await self._send(operations)
         except CommitConflict as conflict:
-            if operations[conflict.index] in self._writes:
+            if self._is_unchanged_write(conflict, operations):
                 raise  # Another check would not change this condition.
             return False
         return True
@@ -83,7 +83,7 @@ class FencedCommit:
             try:
                 await self._send(operations)
             except CommitConflict as conflict:
-                if conflict.index < len(self._writes):
+                if self._is_own_write(conflict):
                     raise
 
                 if checks == max_checks or self._fence.has_queries:
@@ -94,6 +94,14 @@ class FencedCommit:
                 bookmark = conflict.bookmark or bookmark
             else:
                 return
+
+    def _is_own_write(self, conflict: CommitConflict) -> bool:
+        """Whether the conflict is on one of the units' writes, which come before the fence."""
+        return conflict.index < len(self._writes)
+
+    def _is_unchanged_write(self, conflict: CommitConflict, sent: Sequence[Operation]) -> bool:
+        """Like `_is_own_write`, but false for a write that the fence has made conditional."""
+        return self._is_own_write(conflict) and sent[conflict.index] is self._writes[conflict.index]
 
     @property
     def _is_overtaken(self) -> bool:
