@@ -36,9 +36,9 @@ from shared.idempotency import (
     RetentionWindow,
     UnitOfWork,
 )
+from shared.idempotency.database.store import Traits
 from shared.idempotency.errors import Released
 from shared.idempotency.retries.policy import QueueLimits
-from shared.idempotency.storage.store import Traits
 
 DAY = RetentionWindow(86_400)
 RESULTS = (0, 1_000, 10_000)

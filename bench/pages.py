@@ -23,8 +23,8 @@ from azure.data.tables.aio import TableClient
 
 from local.stack import Stack
 from shared.idempotency import Create
+from shared.idempotency.database.store import MAX_OPERATIONS
 from shared.idempotency.documents.pages import Order
-from shared.idempotency.storage.store import MAX_OPERATIONS
 from shared.stores.cosmos import CosmosStore
 from shared.stores.cosmos_account import Account, open_client
 from shared.stores.table import TableStore

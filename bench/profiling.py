@@ -21,7 +21,7 @@ _COMPONENTS = {
     "shared.app.messages.json_reader": "parsing and handler",
     "shared.telemetry.metrics": "metrics",
     "shared.telemetry": "spans and logs",
-    "shared.idempotency.identity": "key and fingerprint",
+    "shared.idempotency.keys": "key and fingerprint",
     "shared.idempotency": "pipeline, unit of work, marker, cache",
     "shared.stores": "store: validation, deadline, session",
     "shared": "trigger and decorator",

@@ -28,8 +28,8 @@ from shared.app import Adapters, IdempotentApp, Runtime
 from shared.idempotency import Create, Effect, NotPerformed, Occurrence, Operation, UnitOfWork
 from shared.stores.memory import MemoryStore
 from shared.testing.fakes.loop import Loop, VirtualClock
-from shared.transports.timers.progress import Progress
-from shared.transports.timers.scheduled import DEFAULT_CONCURRENCY
+from shared.timers.progress import Progress
+from shared.timers.scheduled import DEFAULT_CONCURRENCY
 
 from .isolation import DistantStore, run_in_virtual_time
 from .measuring import MILLISECONDS

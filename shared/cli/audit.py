@@ -12,9 +12,9 @@ from ..operations.errors import Gaps, InvalidRequest
 from ..operations.message_ids import listed
 from ..operations.search.resolver import actions_of, original_of
 from ..operations.text import escaped, labelled
-from .failed_messages import listed_by, save, save_body_option
-from .operating import Operator, limit_option, limited, operator_command
-from .output import Output
+from .subcommands.failed_messages import listed_by, save, save_body_option
+from .terminal.operating import Operator, limit_option, limited, operator_command
+from .terminal.output import Output
 
 command = click.Group("audit", help="Changes that operators have made.")
 _WIDTH = 80

@@ -2,7 +2,7 @@
 
 import click
 
-from .failed_messages import ACTIONS
+from .subcommands.failed_messages import ACTIONS
 
 command = click.Group(
     "dead-letters",

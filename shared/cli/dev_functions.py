@@ -1,8 +1,8 @@
 """Describes an app's plain functions to the `dev` command: those that were declared with the SDK's own decorators."""
 
 from ..app import DeclarationError, Declarations, declarations_of
+from ..app.declarations.discovery import BESIDE_ONCE, GENERATED
 from ..app.function_builders import builders_of
-from ..app.wiring.discovery import BESIDE_ONCE, GENERATED
 from ..operations.project.plain_functions import plain_bindings
 
 

@@ -2,8 +2,8 @@
 
 import click
 
-from .invocation import ExitCode
-from .operating import Operator, operator_command
+from .terminal.invocation import ExitCode
+from .terminal.operating import Operator, operator_command
 
 
 @click.command("doctor")

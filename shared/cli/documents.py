@@ -9,9 +9,9 @@ from ..operations.commands import listing_documents
 from ..operations.database import documents, seeding
 from ..operations.environment.cosmos_queries import MAX_RESULTS
 from ..operations.errors import Gaps
-from ..operations.steps import Step
-from .invocation import ExitCode
-from .operating import Operator, operator_command
+from ..operations.next_steps import Step
+from .terminal.invocation import ExitCode
+from .terminal.operating import Operator, operator_command
 
 _DEFAULT_LIMIT = 50
 

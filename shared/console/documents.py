@@ -10,7 +10,7 @@ from typing import Any
 
 from aiohttp import web
 
-from ..idempotency.storage.partition_key import PartitionKey
+from ..idempotency.database.partition_key import PartitionKey
 from ..operations.database import documents
 from ..operations.database.seeding import StaleDocument, put_documents
 from ..operations.errors import Gaps, InvalidRequest, ServiceUnavailable

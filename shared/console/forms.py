@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Self, cast
 from aiohttp import web
 
 from ..operations.errors import InvalidRequest
-from ..operations.failed_messages.edits import Edit
+from ..operations.failed_messages.copies.edits import Edit
 from ..operations.failed_messages.model import Selection
 from ..operations.times import parse_age
 

@@ -14,7 +14,7 @@ from collections.abc import Mapping, Sequence
 import azure.functions as func
 
 from ..idempotency import Unsent
-from ..idempotency.storage.partition_key import PartitionKey
+from ..idempotency.database.partition_key import PartitionKey
 from .relay import OutboxRelay
 
 _UNLIMITED_RETRIES = -1

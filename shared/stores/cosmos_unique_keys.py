@@ -7,7 +7,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from ..idempotency.storage.partition_key import PartitionKey
+from ..idempotency.database.partition_key import PartitionKey
 
 
 @dataclass(frozen=True, slots=True)

@@ -9,9 +9,9 @@ from collections.abc import Sequence
 from typing import Any
 
 from ..idempotency import Malformed
+from ..idempotency.database.flattening import are_many_dicts, items_of, values_of
+from ..idempotency.database.partition_key import MAX_EXACT_INTEGER
 from ..idempotency.errors import UnstorableValue
-from ..idempotency.storage.flattening import are_many_dicts, items_of, values_of
-from ..idempotency.storage.partition_key import MAX_EXACT_INTEGER
 
 _CONVERT = 'Convert it first. If it comes from a pydantic model, use model_dump(mode="json", by_alias=True).'
 _REVEAL = "Store its get_secret_value(), because model_dump would write asterisks."

@@ -7,8 +7,8 @@ from datetime import datetime
 from typing import Any
 
 from ..idempotency import Outgoing, Property, Reason
-from ..idempotency.effects.declaration import step_id
-from ..idempotency.storage.serialization import to_json
+from ..idempotency.config.effects import step_id
+from ..idempotency.database.serialization import to_json
 
 _BATCH = "application/cloudevents-batch+json"
 

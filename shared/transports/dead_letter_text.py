@@ -7,9 +7,9 @@ them to a resubmitted message. The description is replaced whenever a message is
 import json
 
 from ..idempotency import Reason
-from ..idempotency.descriptions.description import Code, Description, described
-from ..idempotency.descriptions.old_texts import old_rejection
-from ..idempotency.descriptions.stored import from_fields, parsed_fields, to_fields
+from ..idempotency.diagnostics.description import Code, Description, described
+from ..idempotency.diagnostics.old_texts import old_rejection
+from ..idempotency.diagnostics.stored_descriptions import from_fields, parsed_fields, to_fields
 
 _MAX_BYTES = 4096
 """The maximum length of a dead-letter description, taken from `MaxDeadLetterReasonLength` in the .NET SDK.

@@ -8,7 +8,7 @@ from collections.abc import Collection, Mapping
 
 import azure.functions as func
 
-from . import event_grid
+from .event_formats import event_grid
 from .http_answers import Answer, Problem, ProblemError, granted, header_value
 
 

@@ -9,8 +9,8 @@ from dataclasses import replace
 from itertools import count
 
 from shared.cli.main import main
-from shared.operations.failed_messages.dead_letters import DeadLetters
 from shared.operations.failed_messages.model import FailedMessage, OpenMessage
+from shared.operations.failed_messages.sources.dead_letters import DeadLetters
 from shared.operations.status.report import SOURCES
 
 REMOVED_BEFORE_KILL = 600

@@ -43,7 +43,7 @@ async def add_photo(message: dict, work: UnitOfWork) -> None:
 SKIP_HANGS = """
 import time
 from shared.idempotency import SystemClock
-from shared.idempotency.supervision.time_limit import TimeLimit
+from shared.idempotency.handlers.time_limit import TimeLimit
 
 schedule, skipped = TimeLimit._schedule, []
 SystemClock.monotonic = lambda _: time.monotonic() + sum(skipped)

@@ -20,7 +20,7 @@ from shared.app import IdempotentApp
 from shared.idempotency import Holding, UnitOfWork, Versions
 from shared.transports import service_bus
 
-service_bus.PATIENCE = 2  # An early version would otherwise wait for minutes in each delivery.
+service_bus.RETRY_BUDGET = 2  # An early version would otherwise wait for minutes in each delivery.
 
 app = IdempotentApp(database="demo")
 tenants = app.container("tenants", partition_key="/tenant")
@@ -69,7 +69,7 @@ def applied(folder):
 
 def test_the_printed_commands_apply_every_version_in_order(tmp_path, monkeypatch):
     # The commands import the app into this process, so its change must be undone for later tests.
-    monkeypatch.setattr(service_bus, "PATIENCE", service_bus.PATIENCE)
+    monkeypatch.setattr(service_bus, "RETRY_BUDGET", service_bus.RETRY_BUDGET)
     shutil.copy(ROOT / "host.json", tmp_path)
     (tmp_path / "function_app.py").write_text(APP)
 

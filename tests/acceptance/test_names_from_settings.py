@@ -11,7 +11,7 @@ import pytest
 from azure.cosmos import CosmosClient
 from azure.data.tables import TableClient
 
-from tests.app.configuration.test_names import APP, SETTINGS
+from tests.app.declarations.test_setting_names import APP, SETTINGS
 from tests.docs.pages import ROOT
 from tests.support.dev import TIMEOUT_SECONDS, run, running_dev, sign_in, start
 from tests.support.waiting import wait_until

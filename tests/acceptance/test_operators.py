@@ -12,8 +12,8 @@ from azure.servicebus.aio import ServiceBusClient
 from shared.idempotency import DeduplicationKey, Fingerprint, Marker, Uncertain
 from shared.idempotency.markers.claims import Claim, EffectRecord
 from shared.operations.errors import ServiceUnavailable
-from shared.operations.failed_messages.dead_letters import DeadLetters
 from shared.operations.failed_messages.model import FailedMessage, OpenMessage
+from shared.operations.failed_messages.sources.dead_letters import DeadLetters
 from shared.operations.status.report import SOURCES
 from tests.support import examples
 from tests.support.event_batches import movement_body

@@ -38,7 +38,7 @@ class Releases:
 
 async def deliver(declared, source, body=None, id="m1", **fields):
     body = json.dumps({"account": "a"} if body is None else body).encode()
-    return await declared.consumer.consume(Delivery(source=source, message_id=id, body=body, **fields), patience=0)
+    return await declared.consumer.consume(Delivery(source=source, message_id=id, body=body, **fields), retry_budget=0)
 
 
 async def post(declared, path, body=None, **route_params):

@@ -10,9 +10,9 @@ from azure.functions.decorators.function_app import DecoratorApi, Function
 import shared
 from shared.app import DeclarationError, Declarations, IdempotentApp, IdempotentBlueprint, declarations_of
 from shared.app.checks.routes_and_schedules import host_problems
-from shared.app.configuration.names import binding_settings
+from shared.app.declarations.discovery import connect_once
+from shared.app.declarations.setting_names import binding_settings
 from shared.app.function_builders import builders_of
-from shared.app.wiring.discovery import connect_once
 from shared.cli.dev_functions import declaring
 from shared.operations.project.plain_functions import plain_bindings
 

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from shared.app.keys.changes import KeyChange, KeyComparison
+from shared.app.key_changes.changes import KeyChange, KeyComparison
 from shared.cli.main import main
 from tests.docs.pages import ROOT
 from tests.support.terminal import run_in

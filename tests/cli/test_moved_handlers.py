@@ -6,8 +6,8 @@ from pathlib import Path
 import pytest
 
 from shared.app import Adapters, IdempotentApp, Runtime
-from shared.app.keys.changes import compare_keys
-from shared.app.keys.records import key_records
+from shared.app.key_changes.changes import compare_keys
+from shared.app.key_changes.records import key_records
 from shared.idempotency import Delivery, Duplicate
 from shared.stores.memory import MemoryStore
 
@@ -219,7 +219,7 @@ async def test_after_the_remedy_a_resent_payment_is_booked_once():
         runtime = Runtime(app_with(*handlers), {}, Adapters(store=lambda _: store, hook=lambda _: None))
         body = json.dumps({"account": "a", "cents": 100}).encode()
         payment = Delivery(source="payments", message_id="p1", subject="Paid", body=body)
-        return await runtime.consumers["payments"].consumer.consume(payment, patience=0)
+        return await runtime.consumers["payments"].consumer.consume(payment, retry_budget=0)
 
     await send_payment(SEPARATE)
     [change] = key_changes(SEPARATE, MERGED)

@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from shared.cli.invocation import Invocation
-from shared.cli.output import Output
+from shared.cli.terminal.invocation import Invocation
+from shared.cli.terminal.output import Output
 from shared.operations.doctor import guarantees
 from shared.operations.doctor.checks import run_check
 from shared.operations.environment.services import Services

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from shared.app import Topology
-from shared.app.infrastructure.rules import NO_SUBJECT
+from shared.app.topology.rules import NO_SUBJECT
 from tests.support.terminal import run_in
 
 FILE = Path("topology.json")

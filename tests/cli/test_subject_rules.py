@@ -3,7 +3,7 @@
 import pytest
 
 from shared.app import Topology
-from shared.app.infrastructure.rules import NO_SUBJECT_RULE
+from shared.app.topology.rules import NO_SUBJECT_RULE
 
 from .test_renamed_sources import FILE, declare, editing  # noqa: F401
 

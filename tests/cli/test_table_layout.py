@@ -4,7 +4,7 @@ import random
 
 from rich.cells import cell_len
 
-from shared.cli.tables import lay_out
+from shared.cli.terminal.tables import lay_out
 
 
 def test_cells_that_do_not_fit_follow_on_one_indented_line():

@@ -98,7 +98,7 @@ class Clinic:
     async def send(self, queue, id, *, days=0, **body):
         delivery = lib.Delivery(source=queue, message_id=id, body=json.dumps(body).encode())
         async with self.runtime(days) as runtime:
-            return await runtime.consumers[queue].consumer.consume(delivery, patience=0)
+            return await runtime.consumers[queue].consumer.consume(delivery, retry_budget=0)
 
     async def post_visit(self, function_key):
         """Send the same request as always, and return the response's status and body."""

@@ -40,4 +40,4 @@ SOURCES = {"bookings": "bookings", "deposits/$Default": "deposits", "people/prof
 async def send(runtime, name, id, **changes):
     body = {"id": id, "hotel": 7, "tenant": "t", "user": "é/1", "account": "a/#", "text": "x" * 20_000, **changes}
     delivery = lib.Delivery(source=SOURCES[name], message_id=id, body=json.dumps(body).encode())
-    return await runtime.consumers[name].consumer.consume(delivery, patience=0)
+    return await runtime.consumers[name].consumer.consume(delivery, retry_budget=0)

@@ -14,17 +14,17 @@ from unittest.mock import patch
 
 import shared.idempotency as lib
 from shared.app import IdempotentApp
+from shared.idempotency.handlers.attempt_records import AttemptRecords
 from shared.idempotency.retries.policy import rejection_for
-from shared.idempotency.supervision.attempt_records import AttemptRecords
 from shared.parking.rows import row_of
 from shared.relay import amqp
 from shared.stores.memory import MemoryStore
 from shared.telemetry.logs import tell
 from shared.testing import Harness
 from shared.testing.fakes.sandbox import Sandbox
+from shared.timers.record import Record
 from shared.transports.parking import ParkedEvent, Position
 from shared.transports.service_bus import settlement_of
-from shared.transports.timers.record import Record
 
 START = datetime(2026, 1, 5, 10, tzinfo=UTC)
 app = IdempotentApp(database="shop")

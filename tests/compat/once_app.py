@@ -152,4 +152,4 @@ class OnceApp:
             source="typed", message_id="old", body=b'{"id": "typed"}', properties={"type": message_type}
         )
         async with aclosing(Runtime(self.app, settings)) as runtime:
-            return await runtime.consumers["typed"].consumer.consume(delivery, patience=0)
+            return await runtime.consumers["typed"].consumer.consume(delivery, retry_budget=0)

@@ -20,4 +20,4 @@ async def accept(message: dict, work: lib.UnitOfWork) -> None:
 
 async def send(runtime):
     delivery = lib.Delivery(source="owned", message_id="old", body=b'{"id": "owned"}')
-    return await runtime.consumers["owned"].consumer.consume(delivery, patience=0)
+    return await runtime.consumers["owned"].consumer.consume(delivery, retry_budget=0)

@@ -23,4 +23,4 @@ async def remind(message: dict, work: lib.UnitOfWork) -> None: ...
 
 async def send(runtime):
     delivery = lib.Delivery(source="reminder-requests", message_id="old", body=b'{"order": "reminded"}')
-    return await runtime.consumers["reminder-requests"].consumer.consume(delivery, patience=0)
+    return await runtime.consumers["reminder-requests"].consumer.consume(delivery, retry_budget=0)

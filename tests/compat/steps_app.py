@@ -65,4 +65,4 @@ def step(order, name, cents=5, **more):
 
 
 async def send(runtime, *deliveries):
-    return [await runtime.consumers["steps"].consumer.consume(delivery, patience=0) for delivery in deliveries]
+    return [await runtime.consumers["steps"].consumer.consume(delivery, retry_budget=0) for delivery in deliveries]

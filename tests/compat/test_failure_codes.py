@@ -10,16 +10,16 @@ from types import SimpleNamespace
 
 import pytest
 
-from shared.idempotency.descriptions.description import Code
-from shared.idempotency.descriptions.stored import from_log
+from shared.idempotency.diagnostics.description import Code
+from shared.idempotency.diagnostics.stored_descriptions import from_log
 from shared.idempotency.markers.claims import Claim
 from shared.operations.dev.deliveries import Results
 from shared.operations.dev.recorder import _Recorder
 from shared.operations.failed_messages import causes
 from shared.operations.failed_messages.grouping import cause_key
 from shared.parking.rows import description_in
+from shared.timers.record import Step
 from shared.transports.dead_letter_text import from_dead_letter
-from shared.transports.timers.record import Step
 from tests.compat.recorded import RELEASES, ROOT, folder_of
 
 V0_15 = "a3c08d3e"

@@ -11,7 +11,7 @@ from types import SimpleNamespace
 import shared.idempotency as lib
 from shared.app import Adapters, IdempotentApp, Runtime
 from shared.app.wiring.timers import run_timer
-from shared.transports.timers.progress import Progress
+from shared.timers.progress import Progress
 
 MEMBERS = ("billed", "failing", "refused", "skipped")
 MONTHLY, WEEKLY = "0 0 2 1 * *", "0 0 2 * * 1"

@@ -34,7 +34,7 @@ async def publish(runtime, text, parcel="waiting"):
 
     body = json.dumps({"parcel": parcel, "text": text}).encode()
     delivery = lib.Delivery(source="parcels", message_id=text, body=body)
-    assert await runtime.consumers["parcels"].consumer.consume(delivery, patience=0) == lib.Processed(None)
+    assert await runtime.consumers["parcels"].consumer.consume(delivery, retry_budget=0) == lib.Processed(None)
 
     *_, (partition, newest) = await relay.store.unsent(datetime.fromtimestamp(0, UTC), datetime(2100, 1, 1, tzinfo=UTC))
     await relay.relay([lib.Unsent.read(newest.body, partition=partition, etag=newest.etag)])

@@ -18,7 +18,7 @@ from pydantic import BaseModel, Field
 
 import shared.idempotency as lib
 from shared.app import Adapters, IdempotentApp, Runtime
-from shared.app.wiring.discovery import connect_once
+from shared.app.declarations.discovery import connect_once
 from shared.transports import http, webhooks
 
 START = datetime(2026, 1, 5, 10, tzinfo=UTC)
@@ -134,7 +134,7 @@ class Wallets:
     async def pay(self, id, hours=0):
         delivery = lib.Delivery(source="charges", message_id=id, body=b'{"wallet": "charged"}')
         async with self.runtime(hours) as runtime:
-            return await runtime.consumers["charges"].consumer.consume(delivery, patience=0)
+            return await runtime.consumers["charges"].consumer.consume(delivery, retry_budget=0)
 
     async def invoice(self, user="ann", path="invoices/may?copies=1"):
         return _answer(await self._invoice(_post(path, headers={"x-user": user})))

@@ -7,8 +7,8 @@ from pathlib import Path
 
 from shared import operations
 from shared.operations.commands import Action, Command, Filters, NamedProperty, Part, Placeholder
+from shared.operations.next_steps import Step
 from shared.operations.risks import Risk, RiskKind
-from shared.operations.steps import Step
 from tests.support.hotel_jobs import DUE
 
 _FOR_GROUPS = [{"names": (), "filters": Filters("bookings", "Refused", "room")}, {"names": (), "selects_all": True}]

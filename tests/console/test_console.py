@@ -20,7 +20,7 @@ from shared.console.server import site
 from shared.operations.audit.trail import find_actions
 from shared.operations.errors import ServiceUnavailable
 from shared.operations.failed_messages.model import Selection
-from shared.operations.failed_messages.parked import ParkedEvents
+from shared.operations.failed_messages.sources.parked import ParkedEvents
 from shared.operations.status.traffic import Traffic
 from shared.parking.reading import ParkedRows
 from tests.support.hotel import booking

@@ -126,7 +126,7 @@ async def test_discarding_a_group_leaves_the_group_whose_cause_contains_its_text
 async def test_a_dropped_connection_leaves_a_true_result_and_audit_trail(hotel, page, monkeypatch):
     ids = {f"m{number}" for number in range(150)}
     await hotel.dead_letter(*(ServiceBusMessage(booking("5"), message_id=id) for id in ids))
-    monkeypatch.setattr("shared.operations.failed_messages.dead_letters._PAGE", 50)
+    monkeypatch.setattr("shared.operations.failed_messages.sources.dead_letters._PAGE", 50)
     complete, calls = ServiceBusReceiver.complete_message, count(1)
 
     async def complete_and_drop(receiver, message):

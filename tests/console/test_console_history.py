@@ -10,7 +10,7 @@ from azure.servicebus import ServiceBusMessage
 
 from shared.idempotency import Create
 from shared.operations.stuck_work import effects
-from tests.operations.failed_messages.test_reopened_events import post, resubmit_edited
+from tests.operations.failed_messages.sources.test_reopened_events import post, resubmit_edited
 from tests.support.console import console  # noqa: F401
 from tests.support.hotel import booking
 from tests.support.hotel_failures import reject

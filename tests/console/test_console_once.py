@@ -13,7 +13,7 @@ from shared.console.server import site
 from shared.operations.environment.services import Services
 from shared.operations.environment.target import Target
 from shared.parking.storage_account import API_VERSION
-from tests.operations.failed_messages.test_once_commands import shop  # noqa: F401
+from tests.operations.failed_messages.once.test_once_commands import shop  # noqa: F401
 from tests.support.console import Console
 
 

@@ -53,7 +53,7 @@ async def refuse(hotel, entity, condition, status=200):
 
 async def relay(hotel):
     runtime = hotel.services.runtime
-    await runtime.relays["senders"].relay(await unsent_in(runtime.stores["senders"]), patience=10)
+    await runtime.relays["senders"].relay(await unsent_in(runtime.stores["senders"]), retry_budget=10)
 
 
 async def publish(hotel, id, **fields):
@@ -135,7 +135,7 @@ async def test_a_message_that_is_denied_access_is_listed_at_once(hotel, console,
     events = []
     listening = replace(hotel.services.runtime.relays["senders"], hook=events.append)
     with pytest.raises(SendingRefused):
-        await listening.relay([denied], patience=0)
+        await listening.relay([denied], retry_budget=0)
     await publish(hotel, "in-2", sender="bob", to="ledger")
 
     async with Monitor.serving(directory=tmp_path) as monitor:

@@ -8,7 +8,7 @@ import pytest
 from shared.console.auth import Auth
 from shared.console.forms import MAX_BODY
 from shared.operations.status.report import LISTS
-from tests.operations.failed_messages.test_poison_queues import POISON, shop  # noqa: F401
+from tests.operations.failed_messages.once.test_poison_queues import POISON, shop  # noqa: F401
 from tests.support import hotel_states as states
 from tests.support.console import console, console_for  # noqa: F401
 from tests.support.hotel import booking

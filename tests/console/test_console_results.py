@@ -7,7 +7,7 @@ from azure.servicebus.aio import ServiceBusReceiver
 
 from shared.console.previews import SavedPreviews
 from shared.operations.audit.trail import find_actions
-from tests.operations.failed_messages.test_poison_queues import POISON, shop  # noqa: F401
+from tests.operations.failed_messages.once.test_poison_queues import POISON, shop  # noqa: F401
 from tests.operations.test_lost_connections import drop_broker_at
 from tests.support.console import console, console_for, value_of  # noqa: F401
 from tests.support.hotel import booking

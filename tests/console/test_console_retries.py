@@ -14,7 +14,7 @@ from azure.servicebus import ServiceBusMessage
 from shared.operations.audit.trail import find_actions
 from shared.operations.environment.services import Services
 from shared.operations.errors import ServiceUnavailable
-from shared.operations.failed_messages.dead_letters import DeadLetters
+from shared.operations.failed_messages.sources.dead_letters import DeadLetters
 from shared.operations.stuck_work import effects
 from tests.support.console import console, value_of  # noqa: F401
 from tests.support.hotel import booking

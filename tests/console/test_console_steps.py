@@ -10,11 +10,11 @@ from unittest.mock import patch
 import pytest
 
 from shared.app import IdempotentApp
-from shared.console.steps import control_of
+from shared.console.step_buttons import control_of
 from shared.operations.commands import Action, Command, Filters, NamedProperty, Part, Placeholder
+from shared.operations.next_steps import Step
 from shared.operations.status.problem import Problem
 from shared.operations.status.problems import Inspection, Live
-from shared.operations.steps import Step
 from shared.operations.stuck_work import effects, outbox
 from tests.support import hotel_states as states
 from tests.support.console import console  # noqa: F401

@@ -26,14 +26,14 @@ from shared.operations.errors import Gaps
 from shared.operations.failed_messages.once import keys as once_keys
 from shared.operations.failed_messages.remedies import REMEDIES
 from shared.operations.history.collection import history
+from shared.operations.next_steps import Step
 from shared.operations.pending import Pending
 from shared.operations.status.problem import LIVE, Problem
 from shared.operations.status.problems import Inspection, Live
-from shared.operations.steps import Step
 from shared.operations.stuck_work import effects, outbox, sessions
-from shared.transports.timers.record import Record, State
-from shared.transports.timers.record import Step as TimerStep
-from tests.operations.failed_messages.test_poison_queues import shop  # noqa: F401
+from shared.timers.record import Record, State
+from shared.timers.record import Step as TimerStep
+from tests.operations.failed_messages.once.test_poison_queues import shop  # noqa: F401
 from tests.support import hotel_states as states
 from tests.support.console import console, console_for  # noqa: F401
 from tests.support.forms import Page

@@ -13,7 +13,7 @@ from shared.console.server import serving
 from shared.idempotency import Create
 from shared.operations.audit.trail import find_actions
 from shared.operations.stuck_work import sessions
-from tests.operations.failed_messages.test_poison_queues import shop  # noqa: F401
+from tests.operations.failed_messages.once.test_poison_queues import shop  # noqa: F401
 from tests.operations.stuck_work.test_outbox_order import Outage
 from tests.support.browser import CHROMIUM, browser
 from tests.support.hotel import COMMON, book, booking

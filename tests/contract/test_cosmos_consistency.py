@@ -17,11 +17,11 @@ from shared.idempotency import (
     Delete,
     Duplicate,
     EntityAsMarker,
-    Line,
     OutboxMessage,
     Processed,
     Reason,
     Refused,
+    SessionSettings,
     State,
     Superseded,
     Upsert,
@@ -152,8 +152,10 @@ async def test_the_accounts_level_counts_unless_the_client_asks_for_another(
 
 
 async def test_a_session_that_another_process_blocked_stays_blocked(two):
-    await consumer(two.theirs, write, line=Line(10)).consume(two.message("m1", {"bad": True}))
-    assert (await consumer(two.ours, write, line=Line(10)).consume(two.message("m2"))).reason is Reason.BLOCKED
+    await consumer(two.theirs, write, sessions=SessionSettings(10)).consume(two.message("m1", {"bad": True}))
+    assert (
+        await consumer(two.ours, write, sessions=SessionSettings(10)).consume(two.message("m2"))
+    ).reason is Reason.BLOCKED
 
 
 async def test_an_outbox_key_that_another_process_blocked_waits(two):

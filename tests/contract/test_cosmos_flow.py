@@ -128,7 +128,7 @@ async def test_a_fault_before_or_after_the_commit_applies_the_message_once(
     The consumer recognizes its own marker, because each marker records which attempt wrote it.
     """
     database.server.faults.add(Fault(operation="Batch", when=when, **effect))
-    outcome = await consumer(cosmos).consume(delivery(), patience=_RETRY_BUDGET)
+    outcome = await consumer(cosmos).consume(delivery(), retry_budget=_RETRY_BUDGET)
     assert outcome == Processed({"total": 5})
     assert await total(cosmos) == 5
 
@@ -142,7 +142,7 @@ async def test_a_temporarily_failing_batch_operation_is_retried(
     The message must not be reported as a duplicate.
     """
     database.server.faults.add(Fault(operation="Batch", status=status, operation_index=0, times=2))
-    outcome = await consumer(cosmos).consume(delivery(), patience=_RETRY_BUDGET)
+    outcome = await consumer(cosmos).consume(delivery(), retry_budget=_RETRY_BUDGET)
     assert outcome == Processed({"total": 5})
     assert batches(database, cosmos) == [207, 207, 200]
 
@@ -150,7 +150,7 @@ async def test_a_temporarily_failing_batch_operation_is_retried(
 async def test_a_commit_that_lands_late_changes_nothing(database: Database, cosmos: Subject, skip_time) -> None:
     """A commit times out and is retried. When the first request finally arrives, it conflicts with the marker."""
     database.server.faults.add(Fault(operation="Batch", hold=True))
-    consuming = asyncio.create_task(consumer(cosmos).consume(delivery(), patience=_RETRY_BUDGET))
+    consuming = asyncio.create_task(consumer(cosmos).consume(delivery(), retry_budget=_RETRY_BUDGET))
     await database.server.holds.until(1)
     skip_time(cosmos.store.commit_seconds)
     assert await consuming == Processed({"total": 5})
@@ -166,7 +166,9 @@ async def test_a_commit_that_lands_late_changes_nothing(database: Database, cosm
 @assumes.duplicate_markers
 async def test_one_of_many_concurrent_copies_is_processed(cosmos: Subject) -> None:
     """Of sixteen concurrent copies, fifteen are reported as duplicates, and all return the same result."""
-    outcomes = await asyncio.gather(*(consumer(cosmos).consume(delivery(), patience=_RETRY_BUDGET) for _ in range(16)))
+    outcomes = await asyncio.gather(
+        *(consumer(cosmos).consume(delivery(), retry_budget=_RETRY_BUDGET) for _ in range(16))
+    )
     assert sum(isinstance(outcome, Processed) for outcome in outcomes) == 1
     assert sum(isinstance(outcome, Duplicate) for outcome in outcomes) == 15
     assert {outcome.result["total"] for outcome in outcomes if isinstance(outcome, Processed | Duplicate)} == {5}
@@ -200,7 +202,7 @@ async def test_an_entity_is_its_own_marker(database: Database, cosmos: Subject) 
     """The business document doubles as the marker, so a commit is one create. Duplicates are still detected."""
     entities = consumer(cosmos, handler=open_entity, placement=EntityAsMarker(lambda delivery: "m1"))
     database.server.faults.add(Fault(operation="Batch", drop=True, when=When.AFTER))
-    assert await entities.consume(delivery(), patience=_RETRY_BUDGET) == Processed({"total": 5})
+    assert await entities.consume(delivery(), retry_budget=_RETRY_BUDGET) == Processed({"total": 5})
     assert isinstance(await entities.consume(delivery()), Duplicate)
     assert [entry.operations for entry in database.requests(cosmos.partition, "Batch")] == [1, 1]
 
@@ -224,7 +226,7 @@ async def test_a_marker_that_expired_only_by_our_clock_causes_a_transient_failur
     database.clock.ahead += DAY.seconds
     try:
         with pytest.raises(TransientFailure, match="not yet readable"):
-            await consumer(cosmos).consume(delivery(attempt=2), patience=0)
+            await consumer(cosmos).consume(delivery(attempt=2), retry_budget=0)
     finally:
         database.clock.ahead -= DAY.seconds
     assert isinstance(await consumer(cosmos).consume(delivery(attempt=3)), Duplicate)
@@ -246,6 +248,6 @@ async def test_an_outage_longer_than_the_retry_budget_raises(database: Database,
     """Nothing is written, and the exception makes the broker redeliver the message."""
     database.server.faults.add(Fault(operation="Batch", status=429, times=1000))
     with pytest.raises(TransientFailure, match="429"):
-        await consumer(cosmos).consume(delivery(), patience=_RETRY_BUDGET)
+        await consumer(cosmos).consume(delivery(), retry_budget=_RETRY_BUDGET)
     database.server.faults.clear()
     assert await consumer(cosmos).consume(delivery(attempt=2)) == Processed({"total": 5})

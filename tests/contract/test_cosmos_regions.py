@@ -79,7 +79,7 @@ class Account:
 
     async def deliver(self, order, *, refuses=False):
         body = json.dumps({"order": order, "refuses": refuses}).encode()
-        return await self.consumer.consume(Delivery(source="payments", message_id="m", body=body), patience=60)
+        return await self.consumer.consume(Delivery(source="payments", message_id="m", body=body), retry_budget=60)
 
     async def unreplicated_order(self):
         order = uuid4().hex

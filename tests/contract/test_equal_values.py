@@ -11,9 +11,9 @@ from pydantic import BaseModel, create_model
 
 from shared import Malformed
 from shared.idempotency import Processed
+from shared.idempotency.database.store import AnyOf
 from shared.idempotency.documents import value_order
 from shared.idempotency.documents.filters import filter_of
-from shared.idempotency.storage.store import AnyOf
 from shared.stores import cosmos as cosmos_module
 from tests.support.counter import Bench, delivery
 
@@ -262,7 +262,7 @@ async def test_a_handler_commits_after_many_finds_by_time_and_notices_a_new_matc
         return booked
 
     consumer = Bench().consumer(store=cosmos.store, partition=lambda _: cosmos.partition, handler=report)
-    assert await consumer.consume(delivery(), patience=60) == Processed(["first", "late"][: len(runs)])
+    assert await consumer.consume(delivery(), retry_budget=60) == Processed(["first", "late"][: len(runs)])
     assert len(runs) == (2 if count == 80 else 1)
 
 

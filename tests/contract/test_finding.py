@@ -181,7 +181,7 @@ async def running(hotel, environment):
 
     def send(queue, body):
         delivery = Delivery(source=queue, message_id=uuid4().hex, body=body)
-        return runtime.consumers[queue].consumer.consume(delivery, patience=0)
+        return runtime.consumers[queue].consumer.consume(delivery, retry_budget=0)
 
     hotel.send = send
     running_app.share(runtime)

@@ -13,9 +13,9 @@ from hypothesis import strategies as st
 
 from shared import Malformed, TooLarge
 from shared.idempotency import Delete
-from shared.idempotency.documents.ids import BACKLOG_PREFIX
+from shared.idempotency.database.ids import BACKLOG_PREFIX
+from shared.idempotency.database.store import AnyOf
 from shared.idempotency.documents.pages import MAX_CURSOR, Kind, Order, Position, SortKey
-from shared.idempotency.storage.store import AnyOf
 from shared.stores.cosmos import CosmosStore
 
 from .assumes import queries

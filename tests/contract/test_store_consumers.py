@@ -34,7 +34,7 @@ async def test_concurrent_messages_for_one_key_share_commits(subject, monkeypatc
 
     async def slot():
         for each in waiting:
-            totals.append((await consumer.consume(each, patience=210)).result)
+            totals.append((await consumer.consume(each, retry_budget=210)).result)
 
     await asyncio.gather(*(slot() for _ in range(16)))
     assert sorted(totals) == list(range(1, 321))
@@ -49,7 +49,7 @@ IDS_FOR_A_POINT_READ = ["...", " a b", "é😀", "a+b=c&d;e:f@g"]
 async def count_twice(store, partition, id):
     consumer = Bench(handler=count).consumer(store=store)
     messages = [delivery({"id": id}, message_id=message_id, account=partition) for message_id in ("m1", "m2")]
-    return [await consumer.consume(message, patience=0) for message in messages]
+    return [await consumer.consume(message, retry_budget=0) for message in messages]
 
 
 @assumes.documents

@@ -8,10 +8,10 @@ import pytest
 
 from local.cosmos.faults import Fault, When
 from shared.idempotency import Create, Processed, Unsent, Upsert
+from shared.idempotency.database.store import AnyOf, SeparatePages, SeparateReads
 from shared.idempotency.documents import queries
 from shared.idempotency.documents.fence_document import FENCE
 from shared.idempotency.markers.placement import EntityAsMarker
-from shared.idempotency.storage.store import AnyOf, SeparatePages, SeparateReads
 from shared.stores.cosmos_account import check_contents
 from shared.stores.cosmos_paging import Query
 from shared.stores.table_requests import TableRequests
@@ -45,7 +45,7 @@ async def holders_after_a_race(store, partition, *, has_entity_id=False):
 
     options = {"placement": IN_ENTITY} if has_entity_id else {}
     workers = [Bench().consumer(store=store, partition=lambda _: partition, handler=book, **options) for _ in range(3)]
-    bookings = (worker.consume(delivery(message_id=f"g{n}"), patience=60) for n, worker in enumerate(workers))
+    bookings = (worker.consume(delivery(message_id=f"g{n}"), retry_budget=60) for n, worker in enumerate(workers))
     outcomes = await asyncio.gather(*bookings)
     assert kinds(outcomes) == [Processed] * 3
     return sum(outcome.result for outcome in outcomes)

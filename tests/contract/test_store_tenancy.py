@@ -123,7 +123,7 @@ class Shop:
     async def send(self, queue, tenant, id, session_id=None, **body):
         text = json.dumps({"tenant": tenant, **body}).encode()
         delivery = Delivery(source=queue, message_id=id, body=text, session_id=session_id)
-        return await self._runtime.consumers[queue].consumer.consume(delivery, patience=5)
+        return await self._runtime.consumers[queue].consumer.consume(delivery, retry_budget=5)
 
     async def request(self, method, path, body, **options):
         """Return the status and the body. A path without a route gets 404."""

@@ -5,13 +5,13 @@ from uuid import uuid4
 
 import pytest
 
-from shared.idempotency.markers.marker import MARKER_PREFIX
-from shared.idempotency.storage.partition_key import PartitionKey
-from shared.idempotency.storage.store import Listing
+from shared.idempotency.database.ids import MARKER_PREFIX
+from shared.idempotency.database.partition_key import PartitionKey
+from shared.idempotency.database.store import Listing
 from shared.stores import cosmos_sql
 from shared.stores.late import LateStore
 from shared.stores.memory import MemoryStore
-from shared.transports.timers.record import Record, Step
+from shared.timers.record import Record, Step
 
 from .documents import create
 from .test_store_fence import store_with_unique_key

@@ -7,12 +7,12 @@ from math import inf
 
 import pytest
 
-from shared.idempotency import Effect, Line, NotPerformed, Reason, Refused, TransientFailure
+from shared.idempotency import Effect, NotPerformed, Reason, Refused, SessionSettings, TransientFailure
 from shared.operations.project.topology_file import _NEW_MAX_DELIVERIES
 from shared.stores.memory import MemoryStore
 from shared.testing import Harness
+from shared.timers import firing
 from shared.transports import http, webhooks
-from shared.transports.timers import firing
 from tests.idempotency.retries.broker import WORK, Queue, consumer_of, limits, now
 from tests.idempotency.retries.hub import Hub
 from tests.support.effect_bench import LoopClock, run_virtually
@@ -97,9 +97,9 @@ def consumer_for(case, *, healthy_seconds=WORK, **options):
     return consumer_of(handler, store=store, effects=effects, **options)
 
 
-async def on_a_queue(case, *, healthy_seconds=WORK, line=None):
+async def on_a_queue(case, *, healthy_seconds=WORK, sessions=None):
     """Return the seconds until the last failing message is dead-lettered. A healthy one arrives every ten seconds."""
-    queue = Queue(limits(_NEW_MAX_DELIVERIES), consumer_for(case, healthy_seconds=healthy_seconds, line=line))
+    queue = Queue(limits(_NEW_MAX_DELIVERIES), consumer_for(case, healthy_seconds=healthy_seconds, sessions=sessions))
     queue.send(case.failing, at=1)
     if case.is_warm:
         queue.send(body={"n": -1})
@@ -120,7 +120,7 @@ async def on_a_busy_queue(case):
 
 async def in_sessions(case):
     """Each message has a session of its own."""
-    return await on_a_queue(case, line=Line(_NEW_MAX_DELIVERIES))
+    return await on_a_queue(case, sessions=SessionSettings(_NEW_MAX_DELIVERIES))
 
 
 async def on_a_hub(case):
@@ -166,4 +166,4 @@ def test_a_message_is_retried_for_as_long_as_the_table_says(measure, cases, cell
 
 def test_the_other_triggers_retry_for_as_long_as_the_guide_says():
     shown = re.search(r"(?s)HTTP request.*? (\d+) seconds.*?webhook.*? (\d+) seconds.*?timer.*? (\d+) seconds", GUIDE)
-    assert [int(each) for each in shown.groups()] == [http.PATIENCE, webhooks.PATIENCE, firing.PATIENCE]
+    assert [int(each) for each in shown.groups()] == [http.RETRY_BUDGET, webhooks.RETRY_BUDGET, firing.RETRY_BUDGET]

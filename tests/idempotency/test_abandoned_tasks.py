@@ -50,7 +50,7 @@ async def opening_of_a_store():
 
 async def external_call():
     with pytest.raises(TransientFailure, match="did not respond"):
-        await EffectBench().running(charge).consume(delivery(), patience=0)
+        await EffectBench().running(charge).consume(delivery(), retry_budget=0)
 
 
 async def look_up():
@@ -63,7 +63,7 @@ async def look_up():
     bench = EffectBench()
     consumer = bench.running(handler, look_up=fails_when_cancelled)
     with suppress(TransientFailure):
-        await consumer.consume(delivery(), patience=0)
+        await consumer.consume(delivery(), retry_budget=0)
     await asyncio.sleep(600)
     await reconcile(bench.memory, [consumer])
 

@@ -105,7 +105,7 @@ async def test_every_end_of_a_delivery_is_told_once(bench):
     await consumer.consume(delivery())
     bench.store.on_read = [TransientFailure("down")]
     with pytest.raises(TransientFailure):
-        await consumer.consume(delivery(attempt=2), patience=0)
+        await consumer.consume(delivery(attempt=2), retry_budget=0)
     await consumer.consume(delivery(message_id=None))
     ended = [event for event in bench.events if isinstance(event, DeliveryEnded)]
     digest = DeduplicationKey.of("add", "accounts", "m1").digest

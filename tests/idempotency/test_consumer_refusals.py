@@ -126,7 +126,7 @@ async def test_a_cancelled_delivery_is_cancelled_and_told(bench):
         await asyncio.Event().wait()
 
     bench.store.on_commit = [never]
-    task = asyncio.create_task(bench.consumer().consume(delivery(), patience=60))
+    task = asyncio.create_task(bench.consumer().consume(delivery(), retry_budget=60))
     await committing.wait()
     task.cancel()
     with pytest.raises(asyncio.CancelledError):

@@ -22,9 +22,9 @@ from shared.idempotency import (
     Retrying,
     TransientFailure,
 )
+from shared.idempotency.database.store import Traits
 from shared.idempotency.errors import Contended
 from shared.idempotency.once import NO_FINGERPRINT, CopyHints, Once, Run
-from shared.idempotency.storage.store import Traits
 from shared.stores.memory import MemoryStore
 from shared.testing.fakes.loop import Loop, VirtualClock
 from tests.support.faulty_store import FaultyStore

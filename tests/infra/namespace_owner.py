@@ -7,7 +7,7 @@ import json
 import re
 from urllib.parse import quote
 
-from shared.app.infrastructure.limits import UNLIMITED_TTL
+from shared.app.topology.limits import UNLIMITED_TTL
 
 from .rule_models import deletes_default
 from .tree import INFRA

@@ -5,7 +5,7 @@ import json
 from collections import Counter
 from itertools import pairwise, permutations
 
-from shared.app.infrastructure.rules import NO_SUBJECT
+from shared.app.topology.rules import NO_SUBJECT
 
 from .arm import Deployment
 

@@ -14,8 +14,8 @@ from pathlib import Path
 
 import pytest
 
-from shared.app.infrastructure.limits import UNLIMITED_TTL
-from shared.app.infrastructure.topology import Topology
+from shared.app.topology.limits import UNLIMITED_TTL
+from shared.app.topology.model import Topology
 from tests.docs.pages import TUTORIAL, path_of, source_of
 from tests.support.terminal import run_in
 

@@ -9,7 +9,7 @@ from local.event_hubs.topology import parse_topology as parse_hubs
 from local.host.app_settings import AppSettings
 from local.service_bus.topology import parse_topology
 from local.stack.isolation import isolated
-from shared.app.configuration.settings import CosmosSettings, EventHubsSettings, ServiceBusSettings
+from shared.app.settings.connections import CosmosSettings, EventHubsSettings, ServiceBusSettings
 
 RUNNING = {"storage": "azurite"}
 

@@ -22,7 +22,7 @@ from shared.idempotency import Delivery, Reason
 from shared.operations.environment.services import Services
 from shared.operations.environment.target import Target
 from shared.operations.failed_messages.model import Selection
-from shared.operations.failed_messages.parked import ParkedEvents
+from shared.operations.failed_messages.sources.parked import ParkedEvents
 from shared.transports.parking import ParkedEvent, Position
 from tests.support.hotel import app
 from tests.support.terminal import Terminal

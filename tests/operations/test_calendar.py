@@ -15,7 +15,7 @@ from azure.servicebus.aio import ServiceBusSession
 
 from local.event_hubs import EventHubs
 from shared.app import IdempotentApp, Topology
-from shared.cli import operating
+from shared.cli.terminal import operating
 from shared.idempotency import Effect, Holding, Refused, Replace, TransientFailure, UnitOfWork
 from shared.idempotency.clock import SystemClock
 from shared.operations.environment.target import Target

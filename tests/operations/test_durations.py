@@ -113,7 +113,7 @@ async def incident(once_function, hotel, monkeypatch):
 
     payments = hotel.services.consumers["payments"].consumer
     with suppress(TransientFailure):
-        await payments.consume(Delivery(source="payments", message_id="m", body=BODY), patience=0)
+        await payments.consume(Delivery(source="payments", message_id="m", body=BODY), retry_budget=0)
     await hotel.services.runtime.reconcile()
 
     message = TriggerMessage(message_id="m", body=BODY, application_properties={}, user_properties={})

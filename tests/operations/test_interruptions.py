@@ -12,8 +12,8 @@ from shared.operations.audit import trail
 from shared.operations.audit.trail import find_actions
 from shared.operations.environment.services import Services
 from shared.operations.errors import ServiceUnavailable
-from shared.operations.failed_messages import dead_letters
-from shared.operations.failed_messages.parked_locks import ParkedLock
+from shared.operations.failed_messages.sources import dead_letters
+from shared.operations.failed_messages.sources.parked_locks import ParkedLock
 from shared.stores.cosmos import CosmosStore
 from tests.support.console import console  # noqa: F401
 from tests.support.hotel import booking
@@ -156,7 +156,7 @@ async def test_an_error_that_an_earlier_release_recorded_as_a_failure_is_read_as
 
 
 async def test_a_long_list_does_not_hide_that_discarded_messages_were_applied(hotel, failed, monkeypatch):
-    monkeypatch.setattr("shared.cli.failed_messages._DETAILED", 2)
+    monkeypatch.setattr("shared.cli.subcommands.failed_messages._DETAILED", 2)
     await hotel.deliver(booking("m3"), "m3")
 
     for options in (["--dry-run"], WHY):

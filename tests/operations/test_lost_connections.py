@@ -20,9 +20,9 @@ from azure.servicebus.aio import ServiceBusReceiver, ServiceBusSender
 from shared.app import Service
 from shared.operations.audit.trail import DISCARDED
 from shared.operations.environment.services import Services
-from shared.operations.failed_messages import dead_letters
-from shared.operations.failed_messages.dead_letters import DeadLetters
 from shared.operations.failed_messages.model import Selection
+from shared.operations.failed_messages.sources import dead_letters
+from shared.operations.failed_messages.sources.dead_letters import DeadLetters
 from shared.operations.stuck_work import effects
 from tests.support.console import console, console_for, value_of  # noqa: F401
 from tests.support.cut_connections import over_network
@@ -35,8 +35,8 @@ from tests.support.waiting import eventually
 
 from . import registry_app
 from .conftest import hotel_for
-from .failed_messages.test_poison_queues import shop  # noqa: F401
-from .failed_messages.test_reopened_events import post
+from .failed_messages.once.test_poison_queues import shop  # noqa: F401
+from .failed_messages.sources.test_reopened_events import post
 from .stuck_work.gym import opened_gym
 from .stuck_work.test_outbox_backlog import park, queued
 

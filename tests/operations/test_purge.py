@@ -17,7 +17,7 @@ from azure.storage.blob import ContainerClient
 from shared.app import IdempotentApp, Runtime
 from shared.app.wiring.purging import purge_copies
 from shared.idempotency import Occurrence, State, TransientFailure
-from shared.idempotency.descriptions.description import Description
+from shared.idempotency.diagnostics.description import Description
 from shared.operations.audit import originals
 from shared.operations.audit.trail import Audit, Failure, Subject, find_actions
 from shared.operations.stuck_work import outbox

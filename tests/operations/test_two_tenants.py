@@ -23,9 +23,9 @@ from shared.idempotency import CommitConflict, Create, DeduplicationKey, Deliver
 from shared.operations.audit import trail
 from shared.operations.environment.services import Services
 from shared.operations.environment.target import Target
-from shared.operations.failed_messages.dead_letters import DeadLetters
 from shared.operations.failed_messages.model import Selection
-from shared.operations.failed_messages.parked import ParkedEvents
+from shared.operations.failed_messages.sources.dead_letters import DeadLetters
+from shared.operations.failed_messages.sources.parked import ParkedEvents
 from shared.operations.stuck_work import outbox, timers
 from tests.console.test_console_sessions import page_with
 from tests.operations.environment.test_exported_connections import clean_shell, select_azd_environment  # noqa: F401

@@ -9,7 +9,7 @@ from itertools import count
 import pytest
 from azure.servicebus import ServiceBusMessage
 
-from shared.cli import operating
+from shared.cli.terminal import operating
 from shared.operations.audit.trail import Audit, find_actions
 from shared.operations.stuck_work import effects, sessions
 from tests.support.console import console  # noqa: F401

@@ -9,7 +9,7 @@ from typing import Any
 from urllib.parse import urlsplit
 
 from shared.app import Connections, Service, SettingsError
-from shared.app.configuration.settings import (
+from shared.app.settings.connections import (
     CosmosSettings,
     EventHubsSettings,
     ServiceBusSettings,

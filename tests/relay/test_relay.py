@@ -60,7 +60,7 @@ async def test_messages_accepted_before_a_broker_failure_are_marked(bench: Relay
     sender = bench.senders["events"]
     sender.max_batch, sender.fails = 2, iter([None, TransientFailure("nobody answers")])
     with pytest.raises(TransientFailure):
-        await bench.relay().relay(entries, patience=0)
+        await bench.relay().relay(entries, retry_budget=0)
     assert (sender.texts, await bench.waiting()) == (["a", "b"], ["c", "d", "e"])
 
 
@@ -69,7 +69,7 @@ async def test_the_failure_is_raised_when_the_retry_budget_runs_out(bench: Relay
     entries = await bench.publish("a")
     bench.senders["events"].fails = down()
     with pytest.raises(TransientFailure, match="nobody answers"):
-        await bench.relay().relay(entries, patience=10)
+        await bench.relay().relay(entries, retry_budget=10)
     assert 5 < sum(bench.clock.slept) < 10
 
 
@@ -85,7 +85,7 @@ async def test_an_unreachable_destination_does_not_delay_other_destinations(benc
     entries = [*await bench.publish("a"), *await bench.publish("b", to="in-line"), *await bench.publish("c")]
     bench.senders["events"].fails = down()
     with pytest.raises(TransientFailure):
-        await bench.relay().relay(entries, patience=0)
+        await bench.relay().relay(entries, retry_budget=0)
     assert bench.senders["in-line"].texts == ["b"]
     assert await bench.waiting() == ["a", "c"]
 
@@ -130,11 +130,11 @@ async def test_a_mark_waits_for_the_named_delay_and_only_a_doubtful_one_ends_the
     assert (bench.clock.slept, len(bench.events_of(RelayRetrying))) == ([2], failed_rounds)
 
 
-async def test_patience_also_limits_the_retries_of_a_throttled_mark(bench):
+async def test_the_retry_budget_also_limits_the_retries_of_a_throttled_mark(bench):
     entries = await bench.publish("a")
     bench.store.on_commit = [TransientFailure("status 429", retry_after=2)] * 3
     with pytest.raises(TransientFailure):
-        await bench.relay().relay(entries, patience=5)
+        await bench.relay().relay(entries, retry_budget=5)
     assert bench.clock.slept == [2, 2]
 
 

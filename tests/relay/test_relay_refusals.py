@@ -155,9 +155,9 @@ async def test_a_possibly_temporary_refusal_is_retried_and_then_parked(bench: Re
     sender.refuses["bad"] = SendingRefused(SendRefusal.REFUSED, "internal error", heals_within=60)
     relay = bench.relay()
     with pytest.raises(SendingRefused):
-        await relay.relay(entries, patience=50)
+        await relay.relay(entries, retry_budget=50)
     assert (sender.texts, await bench.waiting()) == (["other"], ["bad", "b"])
-    await relay.relay(entries, repeated=True, patience=50)
+    await relay.relay(entries, repeated=True, retry_budget=50)
     assert (sender.texts, await bench.waiting()) == (["other", "b"], [])
     assert [event.reason for event in bench.events_of(OutboxParked)] == [SendRefusal.REFUSED]
 
@@ -179,9 +179,9 @@ async def test_a_long_gap_between_refusals_counts_as_three_minutes(bench):
     bench.senders["events"].refuses["a"] = SendingRefused(SendRefusal.NOT_ALLOWED, "no right", heals_within=360)
     for _ in range(2):
         with pytest.raises(SendingRefused):
-            await relay.relay(entries, patience=0)
+            await relay.relay(entries, retry_budget=0)
         bench.clock.advance(3600)
-    await relay.relay(entries, patience=0)
+    await relay.relay(entries, retry_budget=0)
     assert len(bench.events_of(OutboxParked)) == 1
 
 
@@ -199,7 +199,7 @@ async def test_an_undeclared_destination_is_retried_for_ten_minutes_and_then_par
     relay = bench.relay(outlets={})
     for _ in range(10):
         with pytest.raises(SendingRefused, match="does not declare this destination"):
-            await relay.relay(entries, patience=0)
+            await relay.relay(entries, retry_budget=0)
         bench.clock.advance(60)
     assert await bench.waiting() == ["a"]
     await relay.relay(entries, repeated=True)

@@ -89,7 +89,7 @@ CHANGES = {
     "the environment variable LeftBehind": 'os.environ["LeftBehind"] = "yes"',
     "the environment variable PATH": 'del os.environ["PATH"]',
     "the working folder": 'os.chdir("/")',
-    "shared.transports.service_bus.PATIENCE": "service_bus.PATIENCE = 1",
+    "shared.transports.service_bus.RETRY_BUDGET": "service_bus.RETRY_BUDGET = 1",
     "the level of the logger idempotency.new": 'logging.getLogger("idempotency.new").setLevel("DEBUG")',
     "`disabled` of the logger idempotency": 'logging.getLogger("idempotency").disabled = True',
     "the log record factory": "logging.setLogRecordFactory(lambda *args: logging.LogRecord(*args))",
@@ -101,7 +101,7 @@ from shared.transports import service_bus
 def state():
     logs = logging.getLogger("idempotency").disabled, logging.getLogger("idempotency.new").level
     variables = os.getenv("LeftBehind"), os.getenv("PATH")
-    return variables, os.getcwd(), service_bus.PATIENCE, logs, logging.getLogRecordFactory()
+    return variables, os.getcwd(), service_bus.RETRY_BUDGET, logs, logging.getLogRecordFactory()
 
 BEFORE = state()
 
@@ -114,7 +114,7 @@ def test_finds_everything_restored():
 
 def test_uses_monkeypatch(monkeypatch):
     monkeypatch.setenv("LeftBehind", "yes")
-    monkeypatch.setattr(service_bus, "PATIENCE", 1)
+    monkeypatch.setattr(service_bus, "RETRY_BUDGET", 1)
     monkeypatch.chdir("/")
 
 @pytest.fixture(scope="module")

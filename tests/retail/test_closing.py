@@ -11,7 +11,7 @@ from shared.retail.backfill import backfill
 from shared.retail.closing import Days, WarehouseDay, summary_id, warehouse_of
 from shared.retail.stock import StockMovement, record_movement
 from shared.stores.memory import MemoryStore
-from shared.transports.timers.due import CatchUpConsumer, catch_up
+from shared.timers.due import CatchUpConsumer, catch_up
 from tests.support.clock import ManualClock
 from tests.support.consumers import build_consumer
 from tests.support.counter import Bench, delivery

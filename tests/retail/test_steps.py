@@ -9,11 +9,11 @@ from shared.idempotency import (
     Create,
     Delivery,
     InboxMarker,
-    Line,
     Outcome,
     Processed,
     Rejected,
     RetentionWindow,
+    SessionSettings,
     TransientFailure,
 )
 from shared.retail.steps import STEPS, AdvanceOrder, advance_order, order_in_session
@@ -40,14 +40,14 @@ class Warehouse:
             handler=advance_order,
             store=self.store,
             placement=InboxMarker(RetentionWindow(86_400)),
-            line=Line(10),
+            sessions=SessionSettings(10),
         )
 
     async def place(self) -> None:
         await self.store.commit("1001", [Create("1001", {"id": "1001", "type": "order", "total": "5"})])
 
     async def consume(self, delivery: Delivery) -> Outcome:
-        return await self.consumer.consume(delivery, patience=0)
+        return await self.consumer.consume(delivery, retry_budget=0)
 
     async def order(self) -> dict[str, Any]:
         found = await self.store.read("1001", "1001")

@@ -3,7 +3,7 @@
 from datetime import UTC, datetime, timedelta
 
 from function_app import app
-from shared.app.wiring.context import handler_scope
+from shared.app.handles.context import handler_scope
 from shared.retail.closing import queries
 from shared.testing import Harness, Message, Tick, verify
 from tests.support.event_batches import movement_members

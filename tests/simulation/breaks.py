@@ -41,12 +41,12 @@ from shared.idempotency import (
 )
 from shared.idempotency.documents.merging import merge
 from shared.idempotency.outbox.stored_messages import ready_to_commit
-from shared.idempotency.processing import committer, turns
-from shared.idempotency.processing.committer import Committer
+from shared.idempotency.processing import commit, turns
+from shared.idempotency.processing.commit import Committer
 from shared.idempotency.processing.handler_run import Committed
 from shared.idempotency.retries import loop, policy
+from shared.idempotency.retries.delivery_state import DeliveryState
 from shared.idempotency.retries.policy import Action, decide
-from shared.idempotency.state.delivery_state import DeliveryState
 from shared.relay.relay import OutboxRelay
 from shared.testing.fakes.loop import Loop
 
@@ -253,7 +253,7 @@ def _without_place(body: Body, *, partition: str, etag: str) -> Unsent | None:
 
 async def _passed_unsent(self: OutboxRelay, entries: Sequence[Unsent], *, repeated: bool = False) -> None:
     with suppress(TransientFailure):
-        await _relay(self, entries, repeated=repeated, patience=0.0)
+        await _relay(self, entries, repeated=repeated, retry_budget=0.0)
 
 
 def _claim_unchecked(operation: Operation) -> Operation:
@@ -448,15 +448,13 @@ BREAKS = {
         "turns", Committer, "commit", _later_failures_kept, seed=4
     ),
     "a lost turn committed after its group fails": Break("turns", Committer, "commit", _failed_group_forgotten, seed=7),
-    "writes merged without an ETag": Break("turns", committer, "merge", _merged_without_etag),
-    "writes merged under the last ETag": Break("turns", committer, "merge", _merged_with_last_etag),
-    "a condition lost in a merge with an upsert": Break(
-        "turns", committer, "merge", _merged_with_last_condition, seed=9
-    ),
+    "writes merged without an ETag": Break("turns", commit, "merge", _merged_without_etag),
+    "writes merged under the last ETag": Break("turns", commit, "merge", _merged_with_last_etag),
+    "a condition lost in a merge with an upsert": Break("turns", commit, "merge", _merged_with_last_condition, seed=9),
     "a rejection final before earlier writes commit": Break("turns", Committer, "add", _rejected_at_once, seed=5),
     "a member that cancels the shared commit": Break("turns", turns._Queue, "use_turn", _cancels_the_commit, seed=2),
     "a handler that never loses its turn": Break("turns", Loop, "call_later", _timer_that_never_fires),
-    "messages numbered within each unit": Break("turns", committer, "ready_to_commit", _numbered_within_units),
+    "messages numbered within each unit": Break("turns", commit, "ready_to_commit", _numbered_within_units),
     "a released message acknowledged": Break("releases", DeliveryState, "result", _release_acknowledged),
     "a release on the last delivery": Break("releases", loop, "decide", _released_on_last_delivery, seed=8),
     "a release during an outage": Break("releases", TransientFailure, "is_outage", False),

@@ -5,7 +5,7 @@ from collections import defaultdict
 from typing import Any
 
 from shared.idempotency import Done, Effect, Marker, Refused
-from shared.idempotency.effects.declaration import idempotency_key
+from shared.idempotency.config.effects import idempotency_key
 
 from .database import Commit, Database
 from .oracle import Violation, marker_in

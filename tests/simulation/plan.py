@@ -142,7 +142,7 @@ class Plan:
     """One process each: how many seconds its clock is ahead."""
     slots: int
     """Calls that one process serves at a time."""
-    patience: float
+    retry_budget: float
     """Seconds."""
     faults: int
     """How many things may go wrong."""
@@ -164,7 +164,7 @@ class Plan:
     def __str__(self) -> str:
         lines = [
             f"{len(self.skews)} processes with clocks {list(self.skews)} s ahead, {self.slots} calls at a time, "
-            f"patience {self.patience:g} s" + (", all sent again after the window" if self.window else "")
+            f"retry budget {self.retry_budget:g} s" + (", all sent again after the window" if self.window else "")
         ]
         lines += [f"charged by {self.provider}"] if self.provider else []
         lines += ["the store offers its latest bookmark"] if self.bookmarks else []
@@ -233,7 +233,7 @@ def draw(family: str, choices: Choices) -> Plan:
         sends=tuple(sends),
         skews=among(((0, 0), (30, -30), (0,), (-30, 0, 30))),
         slots=1 + choices.pick(2),
-        patience=among((0.0, 5.0, 60.0)),
+        retry_budget=among((0.0, 5.0, 60.0)),
         faults=among((2, 1, 3, 5)),
         immediate=family == "immediate",
         window=family == "windows",
@@ -273,7 +273,7 @@ def _draw_contended(family: str, choices: Choices) -> Plan:
         sends=tuple(sends),
         skews=among(((0,), (0,), (30, -30))),
         slots=slots,
-        patience=among((0.0, 2.0) if releases else (5.0, 0.0)),
+        retry_budget=among((0.0, 2.0) if releases else (5.0, 0.0)),
         faults=among((2, 1, 3, 5)),
         window=False,
         immediate=publishes and among((False, True)),

@@ -34,7 +34,7 @@ from shared.idempotency import (
     Unsent,
     Versions,
 )
-from shared.idempotency.storage.store import Traits
+from shared.idempotency.database.store import Traits
 from tests.support.consumers import build_consumer, latest_state_consumer
 
 from . import steps

@@ -242,16 +242,18 @@ class World:
         IDS.set(self._ids)
         PAY.set(call.process.charge)
         HANG.set(call.process.hang)
-        consumer, patience = call.process.consumer(call.consumer), self.plan.patience
+        consumer, retry_budget = call.process.consumer(call.consumer), self.plan.retry_budget
         if self.plan.starts_in_turns and not consumer._process_state.turns._queues:
             consumer._process_state.turns.start("p")
         try:
             if self.plan.queue:
-                call.outcomes = await consumer.consume_all(call.deliveries, patience=patience, queue=self.plan.queue)
+                call.outcomes = await consumer.consume_all(
+                    call.deliveries, retry_budget=retry_budget, queue=self.plan.queue
+                )
             elif isinstance(consumer, IdempotentConsumer) and call.consumer.batch == 1:
-                call.outcomes = [await consumer.consume(call.deliveries[0], patience=patience)]
+                call.outcomes = [await consumer.consume(call.deliveries[0], retry_budget=retry_budget)]
             else:
-                call.outcomes = await consumer.consume_all(call.deliveries, patience=patience)
+                call.outcomes = await consumer.consume_all(call.deliveries, retry_budget=retry_budget)
         except (Exception, asyncio.CancelledError) as error:  # noqa: BLE001 - what it may be is for the oracle to say
             call.error = error
         await call.process.settled()

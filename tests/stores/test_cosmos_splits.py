@@ -106,8 +106,8 @@ async def test_concurrent_payments_are_applied_once_across_splits_while_a_replic
             await shop.commit(otherwise, [Create(order, {})])
             payments.append(delivery({"order": order, "otherwise": otherwise}, message_id=order, account=otherwise))
 
-        outcomes = await asyncio.gather(*(first.consume(payment, patience=60) for payment in payments))
-        copies = await asyncio.gather(*(second.consume(payment, patience=60) for payment in payments))
+        outcomes = await asyncio.gather(*(first.consume(payment, retry_budget=60) for payment in payments))
+        copies = await asyncio.gather(*(second.consume(payment, retry_budget=60) for payment in payments))
 
         assert outcomes == [Processed("paid")] * 3
         assert kinds(copies) == [Duplicate] * 3

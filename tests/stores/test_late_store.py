@@ -90,7 +90,7 @@ async def test_the_consumer_retries_until_the_store_opens() -> None:
         clock=clock,
         random=lambda: 0.5,
     )
-    assert isinstance(await consumer.consume(examples.delivery(), patience=60), Processed)
+    assert isinstance(await consumer.consume(examples.delivery(), retry_budget=60), Processed)
     assert len(clock.slept) == 3
 
 
@@ -109,7 +109,7 @@ async def test_a_store_that_never_opens_raises_when_the_retry_budget_runs_out() 
     )
     started = clock.monotonic()
     with pytest.raises(TransientFailure):
-        await consumer.consume(examples.delivery(), patience=60)
+        await consumer.consume(examples.delivery(), retry_budget=60)
     assert clock.monotonic() - started >= 50
 
 

@@ -18,12 +18,12 @@ from shared.idempotency import (
     UnitOfWork,
     Upsert,
 )
-from shared.idempotency.storage.store import Traits
+from shared.idempotency.database.store import Traits
 from shared.stores.memory import MemoryStore
 from shared.testing.verifier.choices import seeded
-from shared.transports.timers import changes
-from shared.transports.timers.progress import Progress
-from shared.transports.timers.timetable import Timetable
+from shared.timers import changes
+from shared.timers.progress import Progress
+from shared.timers.timetable import Timetable
 from tests.support.effect_bench import LoopClock
 
 MONTHLY = "0 0 2 1 * *"

@@ -8,8 +8,8 @@ import pytest
 from azure.servicebus import ServiceBusMessage
 
 from shared.idempotency import Create, Delivery, Rejected
-from shared.transports.cloud_events import deliveries_in
 from shared.transports.dead_letter_text import to_dead_letter
+from shared.transports.event_formats.cloud_events import deliveries_in
 from shared.transports.resubmission import as_first_sent
 from tests.support.hotel import booking
 from tests.support.waiting import eventually

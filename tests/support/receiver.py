@@ -15,7 +15,7 @@ from shared.idempotency import (
 from shared.parking.rows import row_of
 from shared.stores.memory import MemoryStore
 from shared.transports import webhooks
-from shared.transports.cloud_events import deliveries_in
+from shared.transports.event_formats.cloud_events import deliveries_in
 from tests.support.clock import ManualClock
 from tests.support.consumers import build_consumer
 

@@ -5,7 +5,7 @@ from collections import defaultdict
 from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
 
-from shared.idempotency import Delivery, Line, Refused, Superseded
+from shared.idempotency import Delivery, Refused, SessionSettings, Superseded
 from shared.idempotency.ordering.backlog import Address, entries_of
 from shared.idempotency.ordering.session_documents import list_of, roster_of
 
@@ -32,7 +32,7 @@ def address(order=None):
 
 async def send(consumer, *messages):
     """Return the name of each message's outcome, or the reason for its rejection."""
-    outcomes = [await consumer.consume(message, patience=5) for message in messages]
+    outcomes = [await consumer.consume(message, retry_budget=5) for message in messages]
     return [str(getattr(outcome, "reason", type(outcome).__name__)) for outcome in outcomes]
 
 
@@ -42,7 +42,7 @@ class Tenant(Bench):
     """The exception that the handler raises for a step, such as `a0`."""
 
     def consumer(self, **changes):
-        return super().consumer(**{"handler": self._handle, "line": Line(3)} | changes)
+        return super().consumer(**{"handler": self._handle, "sessions": SessionSettings(3)} | changes)
 
     async def _handle(self, message, work):
         name = f"{message['order']}{message['number']}"

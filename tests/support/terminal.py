@@ -117,8 +117,8 @@ async def side_by_side(operators) -> list[list[int]]:
     Commands normally copy their settings to `os.environ`. That is disabled here, because the threads share it.
     """
     with (
-        patch("shared.cli.invocation.exported", return_value=nullcontext()),
-        patch("shared.cli.operating.exported", return_value=nullcontext()),
+        patch("shared.cli.terminal.invocation.exported", return_value=nullcontext()),
+        patch("shared.cli.terminal.operating.exported", return_value=nullcontext()),
         patch.dict(os.environ),
     ):
         threads = [asyncio.create_task(asyncio.to_thread(list, map(main, commands))) for commands in operators]

@@ -18,8 +18,8 @@ from shared.idempotency import DeliveryEnded, Rejected
 from shared.stores.memory import MemoryStore
 from shared.testing.fakes.threads import OneThreadAtATime
 from shared.testing.verifier.choices import seeded
+from shared.timers.due import catch_up
 from shared.transports import event_hubs, http, service_bus, webhooks
-from shared.transports.timers.due import catch_up
 from tests.support import event_batches
 from tests.support.effect_bench import LoopClock
 
@@ -175,8 +175,8 @@ def _in_virtual_host(_declaration, consumer):
     if threads := getattr(consumer, "threads", None):
         OneThreadAtATime(asyncio.get_running_loop()).add(threads)
 
-    line = getattr(consumer, "line", None)
-    return replace(consumer, line=replace(line, max_deliveries=MAX_DELIVERIES)) if line else consumer
+    line = getattr(consumer, "sessions", None)
+    return replace(consumer, sessions=replace(line, max_deliveries=MAX_DELIVERIES)) if line else consumer
 
 
 def _content_type(message):

@@ -16,7 +16,7 @@ from shared.idempotency import TransientFailure
 from shared.idempotency.diagnostics.exception_text import SETTING
 from shared.idempotency.diagnostics.mistakes import LikelyMistake
 from shared.telemetry.ends import text_of
-from shared.testing.fakes.calls import INVOCATION, Invocation
+from shared.testing.calls import INVOCATION, Invocation
 
 from .every_function import arguments_for
 from .failing_apps import CASES, MARK, Bug, consumer, fail, harness_for, succeeds

@@ -14,7 +14,7 @@ from idempotent_consumers.testing import Request
 
 from shared.app import Runtime
 from shared.parking.reading import ParkedRows
-from shared.testing.fakes.store import business_fields
+from shared.testing.comparison import business_fields
 from shared.testing.messages import encode
 from tests.support.dev import ROOT, running_dev
 

@@ -260,8 +260,8 @@ async def test_a_timer_runs_1200_steps_that_each_publish_a_message():
 
 
 async def test_a_timer_that_never_stops_yielding_fails_the_test(monkeypatch):
-    monkeypatch.setattr("shared.transports.timers.due._ENOUGH_STEPS", 2)
-    monkeypatch.setattr("shared.transports.timers.due._MAX_STEPS_WITHOUT_DEADLINE", 3)
+    monkeypatch.setattr("shared.timers.due._ENOUGH_STEPS", 2)
+    monkeypatch.setattr("shared.timers.due._MAX_STEPS_WITHOUT_DEADLINE", 3)
     with pytest.raises(TransientFailure, match="The run stopped after 3 occurrences"):
         await Harness(billing(count)).run_timer("billing")
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from shared.idempotency.descriptions.description import Code, Description
+from shared.idempotency.diagnostics.description import Code, Description
 from shared.idempotency.ordering.versions import LATE_ZERO
 from shared.transports.dead_letter_text import from_dead_letter, to_dead_letter
 

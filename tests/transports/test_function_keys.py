@@ -11,9 +11,9 @@ from hypothesis import strategies as st
 from shared.app import DeclarationError, IdempotentApp, Topology
 from shared.idempotency import Delete, Doubtful, Effect, Ignore, NotPerformed, Refused
 from shared.idempotency.effects.resolution import close_claim
-from shared.idempotency.identity.request_marker import PREFIX
+from shared.idempotency.markers.request_marker import PREFIX
 from shared.testing import Harness, Request, verify
-from shared.testing.fakes.calls import CallKind
+from shared.testing.calls import CallKind
 
 ORDER = {"shop": "north", "cents": 700}
 CHARGE = {"effects": [Effect(name="charge")]}

@@ -16,7 +16,7 @@ from shared.idempotency import (
     Replace,
     Stale,
 )
-from shared.operations.failed_messages.prediction import read_only
+from shared.operations.failed_messages.copies.prediction import read_only
 from shared.transports.event_batch import arrivals_of
 from shared.transports.parking import Position
 from shared.transports.resubmission import producer_properties, sent_again

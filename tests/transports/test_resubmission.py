@@ -6,7 +6,7 @@ from types import MappingProxyType
 
 import pytest
 
-from shared.transports.cloud_events import deliveries_in, in_binary
+from shared.transports.event_formats.cloud_events import deliveries_in, in_binary
 from shared.transports.resubmission import SYSTEM_PROPERTIES, is_for, producer_properties, sent_again
 from tests.support import examples
 

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from shared.idempotency import Duplicate, Processed, Reason, Rejected, Stale
-from shared.transports.service_bus import LOCK_RENEWAL, PATIENCE, DeadLetter, deliveries, settlement_of
+from shared.transports.service_bus import LOCK_RENEWAL, RETRY_BUDGET, DeadLetter, deliveries, settlement_of
 from tests.support import examples
 
 HOST_JSON = Path(__file__).parents[2] / "host.json"
@@ -75,4 +75,4 @@ def test_the_retry_budget_is_shorter_than_the_lock_renewal_in_host_json() -> Non
     written = json.loads(HOST_JSON.read_text())["extensions"]["serviceBus"]["maxAutoLockRenewalDuration"]
     hours, minutes, seconds = map(int, written.split(":"))
     assert timedelta(hours=hours, minutes=minutes, seconds=seconds).total_seconds() == LOCK_RENEWAL
-    assert PATIENCE < LOCK_RENEWAL
+    assert RETRY_BUDGET < LOCK_RENEWAL

@@ -11,7 +11,7 @@ import pytest
 from shared.idempotency import Create, Header, Processed, Refused, TransientFailure
 from shared.parking.rows import row_of
 from shared.transports import http, http_resource
-from shared.transports.cloud_events import MAX_EVENTS
+from shared.transports.event_formats.cloud_events import MAX_EVENTS
 from shared.transports.http_answers import Answer
 from shared.transports.signatures import GitHubSignature, StripeSignature
 from shared.transports.webhooks import MAX_REQUEST_BYTES, parked_deliveries

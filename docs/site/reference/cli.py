@@ -7,7 +7,7 @@ from typing import cast
 import click
 
 from shared.cli.group import COMMANDS, group
-from shared.cli.operating import change_options
+from shared.cli.terminal.operating import change_options
 
 from .markdown import blocks, code_list, fill, table
 

@@ -9,7 +9,7 @@ from collections.abc import Iterable, Iterator
 from typing import get_origin, is_typeddict
 
 from ...idempotency import Delivery, Versions
-from ..declarations import ConsumerDeclaration
+from ..declarations.declarations import ConsumerDeclaration
 from ..messages.fields import declared_types
 
 _UNCONVERTED = re.compile(r"([^|;:]+): (str|any JSON value)")
@@ -67,7 +67,7 @@ def _same_value(declaration: ConsumerDeclaration, path: str) -> str:
 
 def _name_if_unconverted(message_type: object, path: str) -> str | None:
     """Return a field's path in the JSON, if it has only one, and if the message's type keeps the value as it is."""
-    from ..keys.records import describe_field  # Only a refused app needs this slow import.
+    from ..key_changes.records import describe_field  # Only a refused app needs this slow import.
 
     plain = _UNCONVERTED.fullmatch(describe_field(message_type, path))
     if not plain or any(each.is_converted for each in declared_types(message_type, path)):

@@ -3,7 +3,7 @@
 import inspect
 from collections.abc import Iterator
 
-from ..declarations import ConsumerDeclaration
+from ..declarations.declarations import ConsumerDeclaration
 
 _RETRY_PACKAGES = ("tenacity", "backoff", "stamina")
 _REPEATS_WRITES = (

@@ -8,7 +8,7 @@ from contextlib import suppress
 from typing import Any
 
 from ...host_rules.app_settings import is_disabled
-from ..configuration.names import resolve
+from ..declarations.setting_names import resolve
 from ..errors import SettingsError
 from .routes_and_schedules import HostProblem, declared_bindings
 

@@ -3,7 +3,7 @@
 from collections.abc import Iterator, Mapping
 
 from ...host_rules.app_settings import ZONE_SETTINGS, configuration_path, find_setting
-from ..declarations import Declarations, Trigger
+from ..declarations.declarations import Declarations, Trigger
 
 _FLEX = "FlexConsumption"
 _NAMES_OF_UTC = frozenset({"UTC", "Etc/UTC", "GMT", "Etc/GMT"})

@@ -9,8 +9,8 @@ from collections.abc import Iterable, Iterator
 import azure.functions as func
 
 from ...idempotency import Versions
-from ..declarations import ConsumerDeclaration, Trigger
-from ..declared_options import parts_of
+from ..declarations.declarations import ConsumerDeclaration, Trigger
+from ..declarations.declared_options import parts_of
 from .version_counters import has_function, stating_intent
 
 

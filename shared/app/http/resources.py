@@ -6,12 +6,12 @@ from dataclasses import dataclass
 from pydantic import BaseModel
 
 from ...idempotency import Body, Json, Malformed, Rejection
-from ...idempotency.documents.ids import document_id
-from ...idempotency.storage.partition_key import PartitionKey
-from ...idempotency.storage.serialization import to_json
-from ..checks.round_trip import MODELS
-from ..handles import Container
+from ...idempotency.database.ids import document_id
+from ...idempotency.database.partition_key import PartitionKey
+from ...idempotency.database.serialization import to_json
+from ..handles.handles import Container
 from ..messages.parsing import body_parser
+from ..messages.round_trip import MODELS
 
 
 def is_document_id(name: str) -> bool:

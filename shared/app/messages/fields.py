@@ -12,7 +12,7 @@ from pydantic import AnyUrl, BaseModel, Secret, SecretBytes, SecretStr
 from pydantic.fields import FieldInfo
 
 from ...idempotency import Delivery
-from ...idempotency.storage.serialization import to_json
+from ...idempotency.database.serialization import to_json
 from ..errors import DeclarationError
 
 SECRETS = (Secret, SecretStr, SecretBytes)

@@ -8,7 +8,7 @@ from functools import lru_cache, partial
 from math import isfinite
 from typing import Any, NoReturn
 
-from ...idempotency.identity.fields import json_problem
+from ...idempotency.keys.fields import json_problem
 
 
 class InvalidJson(ValueError):

@@ -8,10 +8,10 @@ from functools import lru_cache
 from pydantic import BaseModel, TypeAdapter
 from pydantic_core import SchemaValidator, core_schema
 
+from ...idempotency.database.partition_key import PartitionKey
+from ...idempotency.database.serialization import to_json
+from ...idempotency.database.store import TTL, Body
 from ...idempotency.diagnostics.mistakes import LikelyMistake
-from ...idempotency.storage.partition_key import PartitionKey
-from ...idempotency.storage.serialization import to_json
-from ...idempotency.storage.store import TTL, Body
 from .core_schemas import Schema, fields_of, input_paths
 from .parsing import nodes_of
 from .spellings import Spellings

@@ -8,12 +8,12 @@ import azure.functions as func
 
 from ...idempotency import DeduplicationKey
 from ...idempotency.diagnostics.awaited_reads import AccessCheck
-from ...idempotency.identity.origin import Origin
+from ...idempotency.keys.once_origin import Origin
 from ...transports.http_answers import Problem, ProblemError
 from ...transports.http_requests import body_of
 from ...transports.signed_in import names_unproven_user
+from ..callbacks import ask
 from ..errors import DeclarationError
-from ..wiring.callbacks import ask
 from . import origins, request_bodies
 from .declaration import CALLER_NOT_STATED, NO_CALLER, OnceDeclaration
 from .frameworks import is_from_asgi_middleware, is_request, is_routed_to

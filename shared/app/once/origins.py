@@ -9,7 +9,7 @@ from urllib.parse import unquote, urlsplit
 import azure.functions as func
 
 from ...idempotency import DeduplicationKey
-from ...idempotency.identity.origin import APP, CALLER, FORM, PATH, QUERY, SOURCE, Origin
+from ...idempotency.keys.once_origin import APP, CALLER, FORM, PATH, QUERY, SOURCE, Origin
 from ...transports.http_requests import parsed_query, query_of
 
 

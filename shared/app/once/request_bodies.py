@@ -13,7 +13,7 @@ from typing import Any, NamedTuple, cast
 
 from ...idempotency import Delivery
 from ...idempotency.diagnostics.mistakes import LikelyMistake
-from ...idempotency.identity.fields import without_boundary
+from ...idempotency.keys.fields import without_boundary
 
 MAX_BYTES = 2**20
 _SECONDS = 200.0

@@ -7,10 +7,10 @@ from urllib.parse import urlsplit
 
 from ...idempotency import Destination, DestinationKind
 from ...idempotency.outbox.owner import Owner
-from ..configuration.names import resolve
-from ..configuration.settings import EventHubsSettings, ServiceBusSettings
-from ..declarations import Declarations
+from ..declarations.declarations import Declarations
+from ..declarations.setting_names import resolve
 from ..errors import SettingsError
+from ..settings.connections import EventHubsSettings, ServiceBusSettings
 
 _ENDPOINT = re.compile(r"(?:^|;)endpoint=([^;]+)", re.IGNORECASE)
 _NAME = re.compile(r"[\w ./-]+")

@@ -7,8 +7,8 @@ from pathlib import Path
 
 from ...host_rules.host_json import read_host_settings
 from ...idempotency.retries.policy import QueueLimits
-from ..declarations import ConsumerDeclaration, Trigger
-from ..infrastructure.topology import Queue, Subscription, Topology
+from ..declarations.declarations import ConsumerDeclaration, Trigger
+from ..topology.model import Queue, Subscription, Topology
 
 
 def queue_limits(

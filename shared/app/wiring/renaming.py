@@ -5,7 +5,7 @@ from collections.abc import Callable, Collection, Iterator
 from dataclasses import replace
 
 from ...idempotency import Delivery, DestinationKind
-from ..declarations import ROUTE_PARAMETER, ConsumerDeclaration, Trigger
+from ..declarations.declarations import ROUTE_PARAMETER, ConsumerDeclaration, Trigger
 
 
 def renaming(declaration: ConsumerDeclaration) -> Callable[[Delivery], Delivery] | None:

@@ -1,1 +1,1 @@
-"""Reports likely mistakes in an app, and names the lines of its code at which handlers fail."""
+"""Describes failures and likely mistakes, and names the lines of the app at which they arise."""

@@ -3,9 +3,9 @@
 import dis
 import os
 
-from ..descriptions.description import description_of, joined
 from ..errors import HandlerTimeout, LibraryText
 from .code_locations import is_this_library
+from .description import description_of, joined
 from .mistakes import LikelyMistake
 
 SETTING = "IDEMPOTENCY_LOG_TRACEBACKS"

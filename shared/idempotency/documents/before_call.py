@@ -2,9 +2,9 @@
 
 from collections.abc import Set
 
+from ..database.store import Operation
 from ..markers.tombstones import existing
-from ..state.conflicts import DocumentConflict, already_exists
-from ..storage.store import Operation
+from .conflicts import DocumentConflict, already_exists
 from .fence import Assumptions, Fence, FenceConflict
 from .fence_document import FenceDocument
 from .reads import Reads

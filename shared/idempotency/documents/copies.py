@@ -5,12 +5,12 @@ from datetime import datetime
 from gc import is_tracked
 from typing import Any
 
+from ..database.flattening import are_many_dicts
+from ..database.ids import document_id
+from ..database.serialization import SCALARS, Check, to_json
+from ..database.store import TTL, Body
 from ..errors import Unstorable
 from ..markers.marker import FIELD
-from ..storage.flattening import are_many_dicts
-from ..storage.serialization import SCALARS, Check, to_json
-from ..storage.store import TTL, Body
-from .ids import document_id
 from .inherited_ttl import drop_inherited_ttl, with_ttl_tied_to_id
 from .models.classes import members_of
 

@@ -9,7 +9,7 @@ from contextlib import suppress
 from datetime import UTC, datetime, timedelta, timezone
 from decimal import MAX_PREC, Context, Decimal
 
-from ..storage.serialization import MAX_EXPONENT, to_json
+from ..database.serialization import MAX_EXPONENT, to_json
 
 _OFFSET_HOURS = (*range(-12, 15), -9.5, -3.5, -2.5, 3.5, 4.5, 5.5, 5.75, 6.5, 8.75, 9.5, 10.5, 12.75, 13.75)
 _ZONES = [timezone(timedelta(hours=hours)) for hours in _OFFSET_HOURS]

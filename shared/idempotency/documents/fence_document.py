@@ -9,10 +9,10 @@ from collections.abc import Mapping, Sequence
 from contextlib import suppress
 
 from ..clock import Clock
+from ..database.ids import MARKER_PREFIX
+from ..database.partition_key import PartitionKey
+from ..database.store import TTL, Create, Document, Operation, Replace, Store, Upsert
 from ..errors import CommitConflict, Doubtful, TransientFailure
-from ..markers.marker import MARKER_PREFIX
-from ..storage.partition_key import PartitionKey
-from ..storage.store import TTL, Create, Document, Operation, Replace, Store, Upsert
 
 FENCE = MARKER_PREFIX + "fence"
 _SCHEMA = 1

@@ -6,8 +6,8 @@ model declares that it expires, and dropping its `ttl` would keep a rotated toke
 
 from typing import Any
 
+from ..database.store import TTL
 from ..diagnostics.mistakes import LikelyMistake
-from ..storage.store import TTL
 from .models.classes import describe, is_model_class
 
 

@@ -2,8 +2,8 @@
 
 from collections.abc import Sequence
 
+from ..database.store import Create, Delete, Operation, Replace, Upsert
 from ..markers.marker import FIELD
-from ..storage.store import Create, Delete, Operation, Replace, Upsert
 
 UNCOMMITTED = "uncommitted"
 """The ETag of a document that an earlier message of the group has written. It is never sent to the store."""

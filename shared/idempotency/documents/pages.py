@@ -18,10 +18,10 @@ from enum import IntEnum
 from typing import NamedTuple, Protocol, Self, cast
 from zlib import crc32
 
+from ..database.partition_key import field_at
+from ..database.store import COSMOS_FIELDS, TTL, Document, Where
 from ..errors import Malformed
 from ..markers.marker import FIELD
-from ..storage.partition_key import field_at
-from ..storage.store import COSMOS_FIELDS, TTL, Document, Where
 
 SORTED_CHARACTERS = 256
 """Only this many characters of a string decide its place, so that every position fits into a cursor."""

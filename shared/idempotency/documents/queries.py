@@ -11,7 +11,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from functools import cached_property
 
-from ..storage.store import AnyOf, Document, SeparatePages, Store, Where
+from ..database.store import AnyOf, Document, SeparatePages, Store, Where
 from .filters import forms_of, matches
 
 

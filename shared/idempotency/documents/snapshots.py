@@ -13,8 +13,8 @@ from itertools import batched, islice
 from operator import attrgetter, is_
 from typing import Any
 
-from ..storage.flattening import items_of
-from ..storage.serialization import SCALARS
+from ..database.flattening import items_of
+from ..database.serialization import SCALARS
 
 _MAX_LEVELS = 128
 """No store accepts more."""

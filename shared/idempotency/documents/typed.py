@@ -8,9 +8,10 @@ reach another document is refused. It is not redirected, because a handler that 
 from collections.abc import Callable, Iterable
 from typing import Any, Protocol, Self
 
+from ..database.model_conversion import Models
+from ..database.partition_key import PartitionKey
+from ..database.store import Body
 from ..diagnostics.mistakes import LikelyMistake
-from ..storage.partition_key import PartitionKey
-from ..storage.store import Body
 from .inherited_ttl import tie_to_model
 from .models.classes import describe, is_model_class
 from .models.hints import parts_of
@@ -24,21 +25,6 @@ class Model(Protocol):
 
     @classmethod
     def model_validate(cls, document: Any, /) -> Self: ...
-
-
-class Models:
-    """Converts documents to models. The app extends it with what needs pydantic."""
-
-    def read(self, model: type[Any], document: Body, key: PartitionKey | None) -> Any:  # noqa: ARG002
-        """Return the instance for a document. Raises `ValueError` if that does not fit."""
-        return model.model_validate(document)
-
-    def check(self, model: object, written: Any, stored: Body | None = None, key: PartitionKey | None = None) -> None:
-        """Raise `LikelyMistake` if `read` would not restore the model from `written`, which replaces `stored`."""
-
-    def id_of(self, model: type[Any], id: str, fields: Body | None = None) -> str:  # noqa: ARG002
-        """Return the id under which the model writes a document that has this id, and possibly these other fields."""
-        return id
 
 
 def check_class(model: object) -> None:

@@ -12,8 +12,8 @@ from decimal import Decimal
 from itertools import pairwise
 from typing import Any
 
+from ..database.store import Document, Where
 from ..errors import Malformed
-from ..storage.store import Document, Where
 from .filters import MAX_FOUND
 from .pages import Kind, Order, Page, SortedStore, value_of
 

@@ -4,7 +4,7 @@
 causes tell the two cases apart. They are matched by class name, because the core imports no HTTP client.
 """
 
-from .declaration import NotPerformed
+from ..config.effects import NotPerformed
 
 _BEFORE_SENDING = frozenset(
     {"ConnectTimeout", "ConnectTimeoutError", "ProxyError"}  # requests and urllib3

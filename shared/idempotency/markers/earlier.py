@@ -8,8 +8,8 @@ from collections.abc import Mapping
 from datetime import datetime, timedelta
 from typing import Any
 
+from ..database.store import Body, Document
 from ..diagnostics.mistakes import LikelyMistake
-from ..storage.store import Body, Document
 from .marker import FIELD, REFERENCES
 from .tombstones import EARLIER, TOMBSTONE, Recreate, marker_field, recreate, retention_of
 

@@ -8,7 +8,7 @@ A delivery with other content renews the marker too, or an item that was edited 
 from dataclasses import replace
 from datetime import datetime, timedelta
 
-from ..storage.store import Document, Replace
+from ..database.store import Document, Replace
 from .marker import FIELD, Marker
 from .placement import InboxMarker, Placement
 from .tombstones import is_tombstone

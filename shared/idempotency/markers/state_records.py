@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any, Self
 
-from ..storage.store import Body
+from ..database.store import Body
 from .marker import FIELD
 
 STATE = "state"

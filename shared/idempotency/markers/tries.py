@@ -2,14 +2,14 @@
 
 The identity names the payment, and the `Idempotency-Key` together with the content names one try. All tries share one
 marker, so at most one of them commits. Each try has its own idempotency keys for its calls, because a provider repeats
-its first answer to a key. `identity/succession.py` decides when the next try may begin.
+its first answer to a key. `markers/succession.py` decides when the next try may begin.
 """
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
-from ..descriptions.description import LONGEST_DESCRIPTION
+from ..diagnostics.description import LONGEST_DESCRIPTION
 from ..errors import Rejection
 from .claims import refusal_from_json, refusal_to_json
 

@@ -2,7 +2,7 @@
 
 from dataclasses import dataclass
 
-from ..storage.store import Body
+from ..database.store import Body
 
 OWNER = "outboxOwner"
 """The field of an outbox document that holds its `Owner`."""

@@ -2,10 +2,10 @@
 
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 
+from ..database.store import Operation
 from ..documents.fence import Fence
 from ..documents.fence_document import FenceDocument, fence_write
 from ..errors import CommitConflict
-from ..storage.store import Operation
 from .handler_run import Unit
 
 _MAX_CHECKS = 4

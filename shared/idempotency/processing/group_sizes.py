@@ -2,7 +2,7 @@
 
 import math
 
-from ..storage.store import MAX_OPERATIONS
+from ..database.store import MAX_OPERATIONS
 
 # A group shrinks fast and grows slowly, because a conflict wastes the handler runs of all its members.
 _SHRINKING = 4

@@ -5,12 +5,12 @@ That event may belong to any partition, so no other event may overtake it.
 
 from collections.abc import Sequence
 
-from ..config import ConsumerConfig
+from ..config.consumer_config import ConsumerConfig
 from ..errors import TransientFailure
-from ..identity.identification import Identifier
-from ..state.delivery_state import DeliveryState
-from ..state.pending_message import PendingMessage
-from ..supervision.time_limit import Deadlines
+from ..handlers.pending_message import PendingMessage
+from ..handlers.time_limit import Deadlines
+from ..retries.delivery_state import DeliveryState
+from .identification import Identifier
 from .pipeline import Invocation
 from .process_state import ProcessState
 

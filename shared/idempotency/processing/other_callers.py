@@ -1,14 +1,15 @@
-"""Decides a request that may have been sent before with another function key. See `identity/request_marker.py`."""
+"""Decides a request that may have been sent before with another function key. See `markers/request_marker.py`."""
 
-from ..config import passed
+from ..config.consumer_config import passed
+from ..database.ids import MARKER_PREFIX
+from ..database.store import read_latest
 from ..errors import Contended, Unaccounted
-from ..identity.request_marker import RequestMarker
-from ..markers.check import Finding, MarkerCheck, NoOutcome
-from ..markers.marker import MARKER_PREFIX, Marker
+from ..handlers.pending_message import PendingMessage, Stage
+from ..markers.marker import Marker
 from ..markers.placement import marker_in
+from ..markers.request_marker import RequestMarker
 from ..outcome import DuplicateOfOtherCaller
-from ..state.pending_message import PendingMessage, Stage
-from ..storage.store import read_latest
+from .marker_check import Finding, MarkerCheck, NoOutcome
 
 
 async def check_markers[M](markers: MarkerCheck[M], message: PendingMessage) -> Finding:

@@ -2,10 +2,10 @@
 
 from dataclasses import dataclass, field
 
+from ..handlers.crashes import Crashes
+from ..handlers.thread_pool import HandlerThreads
 from ..markers.cache import CompletedMarkers
 from ..markers.duplicate_rate import DuplicateRate
-from ..supervision.crashes import Crashes
-from ..threads.handler_threads import HandlerThreads
 from .group_sizes import GroupSizes
 from .removals import Removals
 from .turns import Turns

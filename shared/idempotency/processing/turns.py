@@ -13,8 +13,8 @@ from dataclasses import dataclass, field
 from enum import Enum, auto
 from typing import Any, NamedTuple
 
-from ..state.pending_message import PendingMessage
-from .committer import Committer
+from ..handlers.pending_message import PendingMessage
+from .commit import Committer
 from .handler_run import Unit
 
 LONGEST_TURN = 0.25

@@ -8,11 +8,11 @@ import json
 from contextlib import suppress
 from datetime import datetime, timedelta
 
+from ..database.ids import MARKER_PREFIX
+from ..database.partition_key import PartitionKey
+from ..database.store import Create, Store
+from ..delivery import Delivery
 from ..errors import CommitConflict
-from ..identity.delivery import Delivery
-from ..markers.marker import MARKER_PREFIX
-from ..storage.partition_key import PartitionKey
-from ..storage.store import Create, Store
 from .history import name_of
 
 PREFIX = MARKER_PREFIX + "failing-"

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 
 from ..clock import Clock
 from ..diagnostics.log_fields import log_with_fields
-from ..state.delivery_state import DeliveryState
+from .delivery_state import DeliveryState
 from .history import RecordName, record_name
 
 _REPORTED_AFTER = 120.0

@@ -15,9 +15,9 @@ from ..environment.app_code import AppCode
 from ..environment.services import Services
 from ..errors import Gaps, InvalidRequest, ServiceUnavailable
 from ..failed_messages.grouping import Cause, count_causes
+from ..next_steps import Step
 from ..risks import RiskKind, Risks
 from ..shown import Outdated, Shown, Versioned, require_as_shown, versions_of
-from ..steps import Step
 
 
 @dataclass(frozen=True, slots=True)

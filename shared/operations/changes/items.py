@@ -21,7 +21,7 @@ from ..pending import MAX_NAMES, Pending
 from ..risks import refusal_of
 from ..search.resolver import MessageSearch
 from ..stuck_work import effects, outbox, sessions
-from ..stuck_work.sessions.steps import AFTER_UNBLOCKING
+from ..stuck_work.sessions.advice import AFTER_UNBLOCKING
 from .driver import Attempt, Row
 
 type _Step = Callable[[str, Audit | None], Awaitable[Pending]]

@@ -7,15 +7,15 @@ from datetime import timedelta
 from itertools import batched
 
 from ..errors import Gaps
-from ..failed_messages.discard import Discard
-from ..failed_messages.edits import Edit
+from ..failed_messages.copies.edits import Edit
 from ..failed_messages.grouping import Cause
 from ..failed_messages.model import FailedMessage, FailedMessages, Selection
 from ..failed_messages.once.poison_messages import PoisonMessages
-from ..failed_messages.repair import Repair
-from ..failed_messages.resubmission import Resubmission
-from ..failed_messages.results import Disposition, Report, Result, not_reached
-from ..failed_messages.selection import MissingNames, find_selected, require_one_partition
+from ..failed_messages.repair.discard import Discard
+from ..failed_messages.repair.repair import Repair
+from ..failed_messages.repair.resubmission import Resubmission
+from ..failed_messages.repair.results import Disposition, Report, Result, not_reached
+from ..failed_messages.repair.selection import MissingNames, find_selected, require_one_partition
 from ..status.report import source_for
 from .driver import Attempt, Preview, Row
 

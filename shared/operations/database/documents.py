@@ -8,13 +8,13 @@ from dataclasses import dataclass
 from typing import Any
 
 from ...app import Service, SettingsError
-from ...app.configuration.names import resolve
+from ...app.declarations.setting_names import resolve
 from ...app.once.declaration import DEFAULT_TABLE
 from ...idempotency import Document, TooLarge
+from ...idempotency.database.ids import is_reserved
+from ...idempotency.database.partition_key import PartitionKey
 from ...idempotency.documents.filters import matches
-from ...idempotency.documents.ids import is_reserved
 from ...idempotency.markers.marker import FIELD
-from ...idempotency.storage.partition_key import PartitionKey
 from ...stores.items import check_id, check_partition, document_of
 from ..environment.services import Services
 from ..errors import Gaps, InvalidRequest

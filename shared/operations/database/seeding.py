@@ -9,10 +9,10 @@ from typing import Any
 from ...app import Service
 from ...app.messages.json_reader import InvalidJson, read_json_file
 from ...idempotency import CommitConflict, Create, Operation, Rejection, Replace
+from ...idempotency.database.ids import document_id
+from ...idempotency.database.partition_key import PartitionKey, field_at
 from ...idempotency.documents.filters import matches
-from ...idempotency.documents.ids import document_id
 from ...idempotency.documents.staging import Documents
-from ...idempotency.storage.partition_key import PartitionKey, field_at
 from ...stores import table_rows
 from ...stores.items import RELAY_LIMITS, Intake, Limits
 from ..audit.trail import NO_REASON, Audit, Subject

@@ -11,9 +11,9 @@ from typing import Any
 import aiohttp
 
 from ...idempotency import Contended, Destination, DestinationKind, Reason
-from ...idempotency.descriptions.description import Code
-from ...idempotency.descriptions.stored import from_log
-from ...idempotency.effects.declaration import HONOUR_KEYS
+from ...idempotency.config.effects import HONOUR_KEYS
+from ...idempotency.diagnostics.description import Code
+from ...idempotency.diagnostics.stored_descriptions import from_log
 from ...network.http_client import client_session
 from ..environment.settings_file import read_object
 from ..errors import ServiceUnavailable

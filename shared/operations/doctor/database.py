@@ -15,8 +15,8 @@ from azure.cosmos.exceptions import CosmosHttpResponseError, CosmosResourceNotFo
 from ...app import Service
 from ...app.once.declaration import DEFAULT_TABLE
 from ...idempotency import Conflict, Create, Delete, PreconditionFailed, Replace, Store
+from ...idempotency.database.partition_key import PartitionKey
 from ...idempotency.documents.pages import Order, SortedStore
-from ...idempotency.storage.partition_key import PartitionKey
 from ..environment.services import Services
 from .checks import Check, CheckFailed, CheckWarning, Role
 

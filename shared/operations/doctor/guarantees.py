@@ -5,13 +5,13 @@ from functools import partial
 from pathlib import Path
 
 from ...app import Declared, Service, SettingsError
+from ...app.checks.azure_limits import deployment_problems
+from ...app.checks.guarantees import weaknesses
 from ...app.checks.whole_app import find_mistakes, setting_problems
-from ...app.configuration.names import name_settings, resolved_topology
-from ...app.infrastructure.checks import deployment_problems
-from ...app.infrastructure.guarantees import weaknesses
+from ...app.declarations.setting_names import name_settings, resolved_topology
 from ...idempotency import RetentionWindow
 from ..environment.services import Services
-from ..failed_messages.prediction import retention_of
+from ..failed_messages.copies.prediction import retention_of
 from .checks import Check, CheckFailed, CheckWarning, Role
 
 _NO_ROLE = Role(Service.COSMOS, "")

@@ -9,7 +9,7 @@ from collections.abc import Mapping
 from typing import TYPE_CHECKING
 
 from ...app import SettingsError
-from ...app.configuration.names import resolve
+from ...app.declarations.setting_names import resolve
 from ...host_rules.app_settings import find_setting
 from ..errors import InvalidRequest
 

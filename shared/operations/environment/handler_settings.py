@@ -8,7 +8,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from ...app import Declarations, Setting
-from ...app.configuration.names import name_settings
+from ...app.declarations.setting_names import name_settings
 from ..errors import InvalidRequest
 from ..text import shell_words
 from .target import Target, connections_in

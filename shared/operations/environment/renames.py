@@ -5,7 +5,7 @@ No command can tell whether the rename is deployed. It counts as under way until
 
 from dataclasses import dataclass
 
-from ...app.declarations import Trigger, default_name
+from ...app.declarations.declarations import Trigger, default_name
 from .services import Services
 
 

@@ -16,8 +16,8 @@ from typing import Any, ClassVar
 from pydantic import ConfigDict, TypeAdapter, ValidationError
 
 from ...app import Runtime
-from ...app.declarations import Declarations, Trigger
-from ...app.infrastructure.limits import Duration
+from ...app.declarations.declarations import Declarations, Trigger
+from ...app.topology.limits import Duration
 from ...app.wiring.consumers import DEFAULT_RETENTION
 from ...idempotency import EntityAsMarker, InboxMarker
 from ..errors import InvalidRequest

@@ -3,7 +3,7 @@
 from collections.abc import Iterator
 from functools import partial
 
-from ...transports.timers.progress import Progress
+from ...timers.progress import Progress
 from ..audit.times import Times, step_in
 from ..environment.services import Services
 from ..stuck_work import timers

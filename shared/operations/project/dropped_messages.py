@@ -3,13 +3,13 @@
 import json
 from collections.abc import Collection, Iterator
 
-from ...app.declarations import ConsumerDeclaration, Declarations
-from ...app.infrastructure.guarantees import shared_ids
-from ...app.infrastructure.merge import rule_name
-from ...app.infrastructure.rules import TO_RECEIVE_ALL
-from ...app.infrastructure.topology import Subscription
-from ...app.keys.changes import KeyComparison
-from ...app.keys.records import TYPES, TYPES_FROM, KeyRecord
+from ...app.checks.guarantees import shared_ids
+from ...app.declarations.declarations import ConsumerDeclaration, Declarations
+from ...app.key_changes.changes import KeyComparison
+from ...app.key_changes.records import TYPES, TYPES_FROM, KeyRecord
+from ...app.topology.merge import rule_name
+from ...app.topology.model import Subscription
+from ...app.topology.rules import TO_RECEIVE_ALL
 from ...app.wiring.routing import subscription_of
 
 

@@ -5,7 +5,7 @@ from dataclasses import dataclass
 from typing import NamedTuple
 
 from ...app import Service, declarations_of
-from ...app.declarations import SOURCE_KINDS, Trigger
+from ...app.declarations.declarations import SOURCE_KINDS, Trigger
 from ...host_rules.app_settings import connection_name, find_setting
 from ...idempotency import DestinationKind
 from ..environment.entity_paths import is_limited_to_another, limit_of

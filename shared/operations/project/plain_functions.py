@@ -14,9 +14,9 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from ...app import Declarations, Service, SettingsError, declarations_of
-from ...app.configuration.names import resolve
+from ...app.declarations.discovery import GENERATED
+from ...app.declarations.setting_names import resolve
 from ...app.function_builders import builders_of, function_of
-from ...app.wiring.discovery import GENERATED
 from ...host_rules.app_settings import connection_name, connection_settings
 from .deployment import azd_variable_name
 from .storage_entities import BLOB_CONTAINER, QUEUE, StorageEntity, StorageKind

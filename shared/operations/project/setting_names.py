@@ -5,7 +5,7 @@ from collections.abc import Iterator, Mapping
 from typing import Any
 
 from ...app import Service, declarations_of
-from ...app.configuration.names import binding_settings, name_settings
+from ...app.declarations.setting_names import binding_settings, name_settings
 from .plain_functions import bound_connections
 
 _REFUSED = re.compile(r"[^A-Za-z0-9_.]")

@@ -8,15 +8,15 @@ from dataclasses import replace
 from datetime import datetime
 from functools import partial
 
-from ...app.infrastructure.rules import CorrelationFilter, Rule
-from ...app.infrastructure.topology import Subscription
+from ...app.topology.model import Subscription
+from ...app.topology.rules import CorrelationFilter, Rule
 from ...idempotency import Delivery, Outgoing
-from ...idempotency.identity.delivery import POSITIONS
+from ...idempotency.delivery import POSITIONS
 from ...idempotency.outbox.limits import for_service_bus
 from ...idempotency.outbox.stored_messages import MAX_KEPT_LENGTH
 from ...transports.event_hubs import StreamConsumer
 from ..environment.app_code import AppCode
-from ..failed_messages.changed_copies import values_read
+from ..failed_messages.copies.changed_copies import values_read
 from ..failed_messages.identification import deliveries_of, entity_of
 from ..risks import Risk, RiskKind
 from .inputs import Messages

@@ -18,14 +18,14 @@ from pathlib import Path
 from typing import IO
 
 from ...app import Runtime, SettingsError
-from ...app.configuration.names import resolve
-from ...app.declarations import SOURCE_KINDS, ConsumerDeclaration
+from ...app.declarations.declarations import SOURCE_KINDS, ConsumerDeclaration
+from ...app.declarations.setting_names import resolve
 from ...app.wiring.owners import owner_of
 from ...app.wiring.routing import subscription_of
 from ...idempotency import Delivery, Destination, Outgoing
+from ...idempotency.database.store import Body
 from ...idempotency.outbox.owner import Owner
 from ...idempotency.outbox.stored_messages import DUE, UNSENT, field_of, kept_message, message_id_of
-from ...idempotency.storage.store import Body
 from ...relay.relay import DEFAULT_RETENTION
 from ..environment.services import Services
 from ..errors import Gaps, InvalidRequest

@@ -11,9 +11,9 @@ from functools import cached_property
 from itertools import chain
 
 from ...app import Declared
-from ...idempotency.identity.identification import partition_of
-from ...idempotency.markers.references import references_to, sent_name
 from ...idempotency.outbox.stored_messages import DUE, field_of, kept_message, message_id_of, short_subject, subject_of
+from ...idempotency.processing.identification import partition_of
+from ...idempotency.processing.marker_references import references_to, sent_name
 from ..environment.cosmos_queries import Stored
 from ..environment.services import Services
 from ..environment.sources import Kind, Source, consumer_sources, once_sources

@@ -4,7 +4,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from datetime import datetime
 
-from ..steps import Step
+from ..next_steps import Step
 
 LIVE = "status"
 """The `command` of a failing or stalled consumer, which no other command lists."""

@@ -9,7 +9,7 @@ from itertools import batched
 
 from ...app import Service
 from ...idempotency import CommitConflict, Document, Store
-from ...idempotency.storage.store import read_latest
+from ...idempotency.database.store import read_latest
 from ..audit.trail import Audit
 from ..environment.services import Services
 from ..errors import ServiceUnavailable, even_if_cancelled

@@ -6,7 +6,7 @@ from itertools import batched
 
 from ...app import Service
 from ...idempotency import CommitConflict, Occurrence, lift_refusal
-from ...transports.timers.record import Step
+from ...timers.record import Step
 from ..audit.trail import Audit, Subject
 from ..environment.cosmos_queries import Stored
 from ..environment.services import Services

@@ -6,9 +6,9 @@ from typing import Any
 
 from ...app import Service
 from ...idempotency import CommitConflict
+from ...idempotency.database.partition_key import PartitionKey
 from ...idempotency.documents.filters import filter_of
-from ...idempotency.storage.partition_key import PartitionKey
-from ...transports.timers.changes import retry, skip, skip_steps
+from ...timers.changes import retry, skip, skip_steps
 from ..audit.earlier_try import EarlierTry
 from ..audit.trail import Audit, Outcomes
 from ..commands import LIST_TIMERS

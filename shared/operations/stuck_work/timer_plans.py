@@ -5,9 +5,9 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 from datetime import datetime
 
-from ...transports.timers.changes import Change
-from ...transports.timers.progress import Progress
-from ...transports.timers.record import State, Step
+from ...timers.changes import Change
+from ...timers.progress import Progress
+from ...timers.record import State, Step
 from ..audit.times import Times
 from ..audit.trail import Subject
 from ..risks import Risk, RiskKind

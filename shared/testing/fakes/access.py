@@ -8,7 +8,7 @@ from functools import partial
 from typing import Any
 
 from ...app import Runtime
-from ...app.wiring.access import Access, Read, running_loop
+from ...app.handles.access import Access, Read, running_loop
 from .store import GatedStore, run_sync
 
 type _Close = Callable[[], Awaitable[object]]

@@ -4,13 +4,13 @@ from collections.abc import Callable, Collection, Sequence
 from dataclasses import dataclass, replace
 from datetime import datetime
 
-from ...app.declarations import Trigger
-from ...app.infrastructure.topology import Topology
+from ...app.declarations.declarations import Trigger
+from ...app.topology.model import Topology
 from ...idempotency import Duplicate, Outcome, Processed
-from ...idempotency.identity.fingerprint import Fingerprint
+from ...idempotency.keys.fingerprint import Fingerprint
 from ...idempotency.outbox.messages import CAUSATION_ID
+from ..comparison import message_fact
 from ..messages import Message, PublishedMessage, encode
-from ..verifier.comparison import message_fact
 from .routing import Envelope
 
 ADVICE = "Give each message its own id, or omit message_id=."

@@ -10,16 +10,16 @@ from typing import Any
 import azure.functions as func
 from azure.functions.decorators.function_app import Function
 
-from ...app.configuration.names import resolve
-from ...app.declarations import Trigger
+from ...app.declarations.declarations import Trigger
+from ...app.declarations.discovery import GENERATED, declarations_of
+from ...app.declarations.setting_names import resolve
 from ...app.errors import SettingsError
 from ...app.function_builders import builders_of, function_of
-from ...app.infrastructure.topology import Topology
 from ...app.once.protected import ATTRIBUTE
 from ...app.once.triggers import bindings_of, has_cardinality_many
-from ...app.wiring.discovery import GENERATED, declarations_of
+from ...app.topology.model import Topology
 from ...host_rules.routes import Route
-from ...idempotency.signatures import evaluate, signature_of
+from ...idempotency.config.function_signatures import evaluate, signature_of
 from .loop import RealIOError
 from .routing import ANY_METHOD, Target, known
 

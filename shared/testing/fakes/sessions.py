@@ -5,7 +5,7 @@ from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 
 from ...idempotency import Busy
-from .calls import Invocation
+from ..calls import Invocation
 from .routing import Envelope
 
 type Invoke = Callable[[Envelope, int, Invocation], Awaitable[None]]

@@ -4,7 +4,7 @@ import sys
 import threading
 import traceback
 
-from ...idempotency.threads.handler_threads import HandlerThreads
+from ...idempotency.handlers.thread_pool import HandlerThreads
 from .loop import Loop
 
 _SECONDS_ALONE = 120.0

@@ -18,7 +18,7 @@ from functools import partial
 from typing import Any
 
 from ...idempotency import Busy, Doubtful, Duplicate, Outcome, Processed, Reason, Rejected, TransientFailure
-from ..fakes.calls import INVOCATION, Call, CallKind, Invocation, Partition, RunTimes, from_user_code
+from ..calls import INVOCATION, Call, CallKind, Invocation, Partition, RunTimes, from_user_code
 from ..fakes.loop import RealIOError
 from ..fakes.routing import Envelope
 from ..fakes.sandbox import Sandbox

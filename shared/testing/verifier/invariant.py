@@ -7,7 +7,7 @@ from unittest.mock import NonCallableMock
 
 from ...app import Container
 from ...idempotency import Destination
-from ..fakes.calls import from_user_code
+from ..calls import from_user_code
 from ..fakes.routing import known
 from ..fakes.sandbox import Sandbox
 from ..messages import EffectCall, PublishedMessage

@@ -7,7 +7,7 @@ recognised because they also differ between two replays of the same order.
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import Any
 
-from .comparison import show, without
+from ..comparison import show, without
 from .execution import Job
 
 type Values = Mapping[str, Any]

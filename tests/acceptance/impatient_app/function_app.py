@@ -8,7 +8,7 @@ from importlib.util import module_from_spec, spec_from_file_location
 
 from shared.relay.relay import OutboxRelay
 
-OutboxRelay.relay.__kwdefaults__["patience"] = 0.0
+OutboxRelay.relay.__kwdefaults__["retry_budget"] = 0.0
 
 specification = spec_from_file_location("whole_app", os.environ["WHOLE_APP"])
 whole_app = module_from_spec(specification)

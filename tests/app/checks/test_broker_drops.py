@@ -3,7 +3,7 @@
 import pytest
 
 from shared.app import DeclarationError, IdempotentApp, Topology
-from shared.app.keys.changes import KEYS, compare_keys
+from shared.app.key_changes.changes import KEYS, compare_keys
 from shared.idempotency import BodyField, State, SystemProperty
 from shared.idempotency.diagnostics.mistakes import warn_once
 from shared.operations.doctor import guarantees

@@ -198,7 +198,7 @@ async def test_the_advised_function_is_accepted_and_keeps_the_stored_counters(fi
 async def deliver(app, store, subject, version):
     consumer = Runtime(app, {}, Adapters(store=lambda _: store)).consumers["events"].consumer
     message = delivery({"tenant": "acme", "order": "o1", "version": version}, message_id=f"m{version}")
-    return await consumer.consume(replace(message, subject=subject), patience=0)
+    return await consumer.consume(replace(message, subject=subject), retry_budget=0)
 
 
 async def test_making_the_other_handler_strict_keeps_the_counter_and_skips_no_version():

@@ -13,8 +13,8 @@ from pydantic import BaseModel
 
 from shared import BodyField, Header, Versions
 from shared.app import Adapters, DeclarationError, IdempotentApp, Runtime, declarations_of
-from shared.app.keys.changes import KEYS, compare_keys
-from shared.app.keys.records import key_records
+from shared.app.key_changes.changes import KEYS, compare_keys
+from shared.app.key_changes.records import key_records
 from shared.stores.memory import MemoryStore
 from shared.testing import Harness
 from shared.transports import webhooks

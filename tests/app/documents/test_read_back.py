@@ -40,9 +40,9 @@ from pydantic import (
 from pydantic.alias_generators import to_camel, to_pascal
 
 from shared.app import IdempotentApp
-from shared.app.checks.round_trip import MODELS
+from shared.app.messages.round_trip import MODELS
 from shared.idempotency import LikelyMistake, Processed, State
-from shared.idempotency.storage.serialization import to_json
+from shared.idempotency.database.serialization import to_json
 from shared.testing import Harness
 
 from .desk import Desk

@@ -10,15 +10,16 @@ import pytest
 from shared import Done, Effect, NotPerformed, Refused, Superseded, TransientFailure, UnitOfWork
 from shared.app import IdempotentApp
 from shared.idempotency import Ignore
-from shared.idempotency.effects.declaration import idempotency_key
+from shared.idempotency.config.effects import idempotency_key
+from shared.idempotency.database.ids import MARKER_PREFIX
+from shared.idempotency.database.store import Replace
 from shared.idempotency.effects.reconciliation import reconcile
 from shared.idempotency.effects.resolution import close_claim, resolve_effect
 from shared.idempotency.effects.stored_claims import StoredClaim
 from shared.idempotency.markers.cache import CompletedMarkers
-from shared.idempotency.markers.marker import MARKER_PREFIX, Marker
-from shared.idempotency.storage.store import Replace
+from shared.idempotency.markers.marker import Marker
 from shared.testing import Harness, Request
-from shared.testing.fakes.calls import CallKind
+from shared.testing.calls import CallKind
 
 LEASE_HAS_ENDED = timedelta(minutes=5)
 NO_KEY = ""

@@ -9,7 +9,7 @@ from pydantic import BaseModel
 from shared.app import IdempotentApp
 from shared.idempotency import BodyField, Refused, State, UnitOfWork
 from shared.idempotency.diagnostics.encoded_twice import ENCODED_TWICE, is_encoded_twice
-from shared.idempotency.state import delivery_state
+from shared.idempotency.retries import delivery_state
 from shared.testing import Harness
 from tests.idempotency.retries.test_failure_policy import until_done
 from tests.support.counter import Bench, delivery

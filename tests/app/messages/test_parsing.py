@@ -24,7 +24,7 @@ from pydantic import (
 
 from shared import Malformed
 from shared.app.messages.parsing import body_parser, encode_body
-from shared.idempotency.identity.fingerprint import Fingerprint
+from shared.idempotency.keys.fingerprint import Fingerprint
 
 
 class Lax(BaseModel):

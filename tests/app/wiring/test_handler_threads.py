@@ -29,7 +29,7 @@ from shared import (
     TransientFailure,
 )
 from shared.app import Adapters, IdempotentApp, Runtime
-from shared.app.declarations import Trigger
+from shared.app.declarations.declarations import Trigger
 from shared.app.wiring import handlers
 from shared.app.wiring.handlers import thread_count
 from shared.idempotency import Retrying
@@ -56,7 +56,7 @@ def delivery(id="m", owner="a"):
 
 async def once_free(consumer):
     async with asyncio.timeout(LONG):
-        while isinstance(outcome := await consumer.consume(delivery(), patience=0), Busy):  # noqa: ASYNC110
+        while isinstance(outcome := await consumer.consume(delivery(), retry_budget=0), Busy):  # noqa: ASYNC110
             await asyncio.sleep(0.01)
     return outcome
 
@@ -128,8 +128,8 @@ async def test_the_pool_limits_threads_and_waiting_for_one_does_not_count_as_run
             may_end.wait(LONG)
 
     consumer = consumer_of(handler, timeout=TIMEOUT)
-    first = asyncio.create_task(consumer.consume(delivery(), patience=0))
-    second = asyncio.create_task(consumer.consume(delivery("other", "b"), patience=0))
+    first = asyncio.create_task(consumer.consume(delivery(), retry_budget=0))
+    second = asyncio.create_task(consumer.consume(delivery("other", "b"), retry_budget=0))
     await asyncio.sleep(0.1)
     assert "other" not in started
     await expect_timeout(first, hanging, skip_time)
@@ -152,9 +152,9 @@ async def test_a_thread_that_timed_out_loses_its_work_and_its_message_waits_for_
         return work.find()
 
     consumer = consumer_of(handler, timeout=TIMEOUT)
-    timeout = await expect_timeout(consumer.consume(delivery(), patience=0), hanging, skip_time)
+    timeout = await expect_timeout(consumer.consume(delivery(), retry_budget=0), hanging, skip_time)
     assert ".handler, line" in str(timeout).partition("waiting in ")[2]
-    assert isinstance(await consumer.consume(delivery(), patience=0), Busy)
+    assert isinstance(await consumer.consume(delivery(), retry_budget=0), Busy)
     assert len(runs) == 1
     may_end.set()
     assert await once_free(consumer) == Processed([])
@@ -172,9 +172,9 @@ async def test_an_event_whose_thread_hangs_is_rejected_with_its_line_and_runs_on
 
     consumer = replace(consumer_of(handler, timeout=TIMEOUT), stream=True)
     for attempt in (1, 2):
-        await expect_timeout(consumer.consume(replace(delivery(), attempt=attempt), patience=0), hanging, skip_time)
+        await expect_timeout(consumer.consume(replace(delivery(), attempt=attempt), retry_budget=0), hanging, skip_time)
         await consumer.consume(delivery(f"healthy-{attempt}"))
-    outcome = await consumer.consume(replace(delivery(), attempt=3), patience=0)
+    outcome = await consumer.consume(replace(delivery(), attempt=3), retry_budget=0)
     may_end.set()
     assert ".handler, line" in outcome.description
     assert len(runs) == 3
@@ -209,17 +209,17 @@ async def test_a_call_that_outlives_its_deadline_keeps_the_claim_and_its_ending_
     here, elsewhere = (
         replace(consumer_of(handler, store=store, effects=[Effect(name="mail")]), clock=clock) for _ in "ab"
     )
-    first = asyncio.create_task(here.consume(delivery(), patience=0))
+    first = asyncio.create_task(here.consume(delivery(), retry_budget=0))
     await asyncio.to_thread(calling.wait, LONG)
     await clock.pass_time(600)
     with pytest.raises(TransientFailure, match="`deadline` of 30 s"):
         await first
     for consumer in (here, elsewhere):
-        assert isinstance(await consumer.consume(delivery(), patience=0), Busy)
+        assert isinstance(await consumer.consume(delivery(), retry_budget=0), Busy)
     may_end.set()
     await asyncio.wait(here.threads._abandoned)
     await clock.pass_time(120)
-    outcome = await elsewhere.consume(delivery(), patience=0)
+    outcome = await elsewhere.consume(delivery(), retry_budget=0)
     assert (outcome.result if isinstance(outcome, Processed) else outcome.reason, len(keys)) == (expected, calls)
 
 
@@ -241,10 +241,10 @@ async def test_the_late_failure_of_a_repeated_call_leaves_the_first_call_in_doub
     effects = [Effect(name="mail", keys_honoured_for=timedelta(days=1))]
     consumer = replace(consumer_of(handler, effects=effects), clock=clock)
     with pytest.raises(TransientFailure):
-        await consumer.consume(delivery(), patience=0)
+        await consumer.consume(delivery(), retry_budget=0)
     await clock.pass_time(120)
 
-    repeating = asyncio.create_task(consumer.consume(delivery(), patience=0))
+    repeating = asyncio.create_task(consumer.consume(delivery(), retry_budget=0))
     assert await asyncio.to_thread(calling.wait, LONG)
     await clock.pass_time(60)
     with pytest.raises(TransientFailure, match="`deadline` of 30 s"):
@@ -253,7 +253,7 @@ async def test_the_late_failure_of_a_repeated_call_leaves_the_first_call_in_doub
     await asyncio.wait(consumer.threads._abandoned)
     await clock.pass_time(120)
 
-    assert (await consumer.consume(delivery(), patience=0)).reason is Reason.UNCERTAIN
+    assert (await consumer.consume(delivery(), retry_budget=0)).reason is Reason.UNCERTAIN
 
 
 async def test_an_invocation_that_retries_gets_the_result_of_its_own_overdue_call():
@@ -264,7 +264,7 @@ async def test_an_invocation_that_retries_gets_the_result_of_its_own_overdue_cal
 
     consumer = consumer_of(handler, effects=[Effect(name="mail", deadline=timedelta(seconds=0.1))])
     consumer = replace(consumer, hook=lambda event: isinstance(event, Retrying) and may_end.set())
-    assert await consumer.consume(delivery(), patience=LONG) == Processed(True)
+    assert await consumer.consume(delivery(), retry_budget=LONG) == Processed(True)
     assert len(keys) == 1
 
 
@@ -293,7 +293,7 @@ async def test_a_handler_runs_under_a_worker_that_lacks_the_private_names(module
 def test_a_hanging_thread_does_not_keep_the_process_alive():
     program = (
         "import asyncio, threading\n"
-        "from shared.idempotency.threads.handler_thread import HandlerThread\n"
+        "from shared.idempotency.handler_thread import HandlerThread\n"
         "async def main():\n"
         "    await asyncio.wait([asyncio.create_task(HandlerThread().run(threading.Event().wait))], timeout=0.1)\n"
         "asyncio.run(main())"
@@ -337,8 +337,8 @@ async def test_a_store_that_a_dependency_keeps_serves_each_handler_in_its_own_fo
         return "declined" if await blocklist.value.read("a", "blocked") else "accepted"
 
     consumers = Runtime(app, {}, Adapters(store=lambda _: MemoryStore("owner"))).consumers
-    await consumers[first].consumer.consume(delivery("m1"), patience=0)
-    assert await consumers[second].consumer.consume(delivery("m2"), patience=0) == Processed("accepted")
+    await consumers[first].consumer.consume(delivery("m1"), retry_budget=0)
+    assert await consumers[second].consumer.consume(delivery("m2"), retry_budget=0) == Processed("accepted")
 
 
 @pytest.mark.parametrize(
@@ -359,7 +359,7 @@ async def test_async_handlers_can_use_a_kept_store_like_their_own(keep, use):
         return "found" if await use(kept.value) else "absent"
 
     consumer = consumer_of(handle, app)
-    assert [await consumer.consume(delivery(id), patience=0) for id in ("m1", "m2")] == [Processed("absent")] * 2
+    assert [await consumer.consume(delivery(id), retry_budget=0) for id in ("m1", "m2")] == [Processed("absent")] * 2
 
 
 async def test_a_handler_can_repeat_an_effect_that_captures_a_store():
@@ -379,4 +379,4 @@ async def test_a_handler_can_repeat_an_effect_that_captures_a_store():
         return await work.effect("charge", partial(charge, box.store), request=message)
 
     consumer = consumer_of(handle, app, effects=[Effect(name="charge", keys_honoured_for=timedelta(days=1))])
-    assert await consumer.consume(delivery(), patience=0) == Processed("charged")
+    assert await consumer.consume(delivery(), retry_budget=0) == Processed("charged")

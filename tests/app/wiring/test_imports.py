@@ -21,7 +21,7 @@ SDKS = {
     "azure.storage.blob",
     "grpc",
 }
-LIBRARY = {"shared.app.keys", "shared.relay.relay", "shared.operations", "shared.testing"}
+LIBRARY = {"shared.app.key_changes", "shared.relay.relay", "shared.operations", "shared.testing"}
 OWN_LATE_IMPORTS = ("azure.core.rest._", "opentelemetry.context.")
 """A few small modules that these packages import themselves on first use, and that no public name loads."""
 

@@ -9,10 +9,10 @@ from shared.app import DeclarationError, IdempotentApp
 from shared.idempotency import Delivery, Duplicate, Effect, Processed, Stale, TransientFailure, Versions
 from shared.operations.environment.services import Services
 from shared.operations.environment.target import Target
-from shared.operations.failed_messages.dead_letters import DeadLetters
 from shared.operations.failed_messages.identification import key_of
 from shared.operations.failed_messages.model import FailedMessage
 from shared.operations.failed_messages.remedies import next_step
+from shared.operations.failed_messages.sources.dead_letters import DeadLetters
 
 from ..releases import Releases, deliver, post
 

@@ -19,8 +19,8 @@ from shared.app import (
     Topology,
     declarations_of,
 )
-from shared.app.keys.changes import compare_keys
-from shared.app.keys.records import key_records
+from shared.app.key_changes.changes import compare_keys
+from shared.app.key_changes.records import key_records
 from shared.idempotency import (
     ApplicationProperty,
     BodyField,
@@ -40,10 +40,10 @@ from shared.idempotency import (
     UnitOfWork,
     Versions,
 )
-from shared.idempotency.identity.identification import partition_of
-from shared.idempotency.routing import Routing
+from shared.idempotency.config.routing import Routing
+from shared.idempotency.processing.identification import partition_of
+from shared.operations.failed_messages.copies.prediction import Advice, predict, read_only
 from shared.operations.failed_messages.identification import deliveries_of, key_of
-from shared.operations.failed_messages.prediction import Advice, predict, read_only
 from shared.operations.replay.files import files_at
 from shared.operations.replay.inputs import delivered_subjects
 from shared.operations.replay.journal import Journal

@@ -86,11 +86,11 @@ async def test_an_unresolved_reference_stops_only_its_readers_and_consumers_with
         settings = {"CosmosConnection": cosmos.connection_string, "ServiceBusConnection": bus.connection_string}
         settings["MailKey"] = "@Microsoft.KeyVault(VaultName=v;SecretName=mail)"
         async with aclosing(Runtime(app, settings, check_all=True)) as runtime:
-            assert isinstance(await runtime.consumers["q"].consumer.consume(delivery(), patience=0), Processed)
+            assert isinstance(await runtime.consumers["q"].consumer.consume(delivery(), retry_budget=0), Processed)
             assert "MailKey holds an unresolved reference" in caplog.text
             for name in ("mails", "charges"):
                 with pytest.raises(TransientFailure, match=r"MailKey: .* unresolved"):
-                    await runtime.consumers[name].consumer.consume(delivery(), patience=0)
+                    await runtime.consumers[name].consumer.consume(delivery(), retry_budget=0)
             assert await runtime.ailment() == "SettingsError"
             settings["MailKey"] = "resolved"
             assert await runtime.consumers["charges"].consumer.consume(delivery()) == Processed(None)
@@ -221,7 +221,7 @@ async def test_each_runtime_has_its_own_settings_and_dependencies(app, required_
 
     runtimes = [Runtime(app, {"Url": value}, MEMORY) for value in ("a", "b", "")]
     a, b, missing = await asyncio.gather(
-        *(each.consumers["q"].consumer.consume(delivery(), patience=0) for each in runtimes), return_exceptions=True
+        *(each.consumers["q"].consumer.consume(delivery(), retry_budget=0) for each in runtimes), return_exceptions=True
     )
     assert (a, b, type(missing)) == (Processed("aa"), Processed("bb"), TransientFailure)
     await runtimes[0].close()

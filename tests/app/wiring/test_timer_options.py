@@ -4,7 +4,7 @@ import pytest
 
 from shared.app import DeclarationError, IdempotentApp
 from shared.app.checks.whole_app import setting_problems
-from shared.app.infrastructure.topology import Topology
+from shared.app.topology.model import Topology
 from shared.idempotency import Effect, Occurrence
 
 DAILY = "0 0 6 * * *"

@@ -28,7 +28,7 @@ class Mailing:
 
     async def run(self):
         await self.bench.memory.commit("1", [Create("address", {"city": "Oslo"}), Create("status", {})])
-        return await self.bench.consumer(effects=EFFECTS).consume(delivery(), patience=60)
+        return await self.bench.consumer(effects=EFFECTS).consume(delivery(), retry_budget=60)
 
     async def change(self):
         changes, self.changes = self.changes, ()
@@ -177,7 +177,7 @@ async def test_an_error_after_a_call_is_not_taken_for_a_torn_read():
 
     bench = slow_bench(handler=handler)
     with pytest.raises(KeyError):
-        await bench.consumer(effects=EFFECTS).consume(delivery(), patience=0)
+        await bench.consumer(effects=EFFECTS).consume(delivery(), retry_budget=0)
     assert len(runs) == 1
 
 

@@ -7,8 +7,8 @@ import pytest
 
 from shared.app import IdempotentApp
 from shared.idempotency import Create, Effect, Processed, Reason, Refused, TransientFailure, Upsert
+from shared.idempotency.database.store import MAX_DOCUMENTS_PER_READ, SeparateReads
 from shared.idempotency.documents.fence_document import FENCE
-from shared.idempotency.storage.store import MAX_DOCUMENTS_PER_READ, SeparateReads
 from shared.testing import Harness, verify
 from tests.idempotency.slow_store import in_slots, slow_bench
 from tests.support.counter import delivery, kinds, many
@@ -211,7 +211,7 @@ async def test_a_fence_that_always_conflicts_is_explained_by_the_read():
     race = Race("", odometer=pot(1))
     race.bench.faults.on_commit = [lambda: race.bench.memory.commit("1", [Upsert(FENCE, {})])] * 1000
     with pytest.raises(TransientFailure, match=r"odometer.*store\.read"):
-        await race.consumer.consume(delivery({"steps": "add odometer, create report"}), patience=0)
+        await race.consumer.consume(delivery({"steps": "add odometer, create report"}), retry_budget=0)
 
 
 def cinema(**options):

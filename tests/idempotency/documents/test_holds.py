@@ -57,13 +57,13 @@ async def test_a_slow_find_commits_within_two_seconds_beside_100_commits_a_secon
             await asyncio.sleep(arrivals.uniform(0.005, 0.015))
             await bench.memory.commit("1", [Create(f"old-m{number}", {})])
             message = delivery({"does": others}, message_id=f"m{number}")
-            stream.append(asyncio.create_task(arrivals.choice(consumers).consume(message, patience=60)))
+            stream.append(asyncio.create_task(arrivals.choice(consumers).consume(message, retry_budget=60)))
 
     busy = asyncio.create_task(keep_busy())
     await asyncio.sleep(0.2)
     try:
         async with asyncio.timeout(2):
-            outcome = await bench.consumer().consume(delivery({"does": "find"}, message_id="user"), patience=60)
+            outcome = await bench.consumer().consume(delivery({"does": "find"}, message_id="user"), retry_budget=60)
     finally:
         busy.cancel()
         await asyncio.gather(*stream)
@@ -141,5 +141,5 @@ async def test_a_lost_response_to_a_hold_is_not_taken_for_the_commit():
     race.bench.faults.on_commit.append(lose_the_response)
     await race.bench.memory.commit("1", [Create("a", pot(1))])
 
-    assert await race.consumer.consume(delivery({"steps": "add a, create sum"}), patience=60) == Processed(1)
+    assert await race.consumer.consume(delivery({"steps": "add a, create sum"}), retry_budget=60) == Processed(1)
     assert race.bench.store.requests["read"] == 6  # one for each run, and none of the marker

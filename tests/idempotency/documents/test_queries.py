@@ -6,8 +6,8 @@ from unittest.mock import AsyncMock
 import pytest
 
 from shared.idempotency import Create, Document, Processed, TooLarge, Upsert
+from shared.idempotency.database.store import AnyOf, SeparatePages
 from shared.idempotency.documents.queries import Query, changed_match
-from shared.idempotency.storage.store import AnyOf, SeparatePages
 from tests.idempotency.slow_store import slow_bench
 from tests.support.counter import delivery, many
 from tests.support.effect_bench import virtual_time

@@ -57,8 +57,8 @@ async def test_another_worker_waits_even_if_its_clock_is_ahead(failure, handler,
     bench = EffectBench()
     running = lambda handler: bench.running(handler, look_up=bench.look_up, keys_honoured_for=DAY, deadline=DEADLINE)  # noqa: E731
     with pytest.raises(type(failure)):
-        await running(lands_after(bench, 299, failure, fails_after=9)).consume(delivery(), patience=0)
-    outcome = await replace(running(handler), clock=LoopClock(skew=60)).consume(delivery(attempt=2), patience=200)
+        await running(lands_after(bench, 299, failure, fails_after=9)).consume(delivery(), retry_budget=0)
+    outcome = await replace(running(handler), clock=LoopClock(skew=60)).consume(delivery(attempt=2), retry_budget=200)
     assert ending(outcome) == end
     assert outcome != Processed("nothing to refund")
 
@@ -69,7 +69,7 @@ async def test_a_provider_that_ignores_keys_is_not_called_twice_after_a_crash():
     consumer = bench.running(lands_after(bench, 299, WorkerDied()), look_up=bench.look_up, deadline=DEADLINE)
     with pytest.raises(WorkerDied):
         await consumer.consume(delivery())
-    assert (await consumer.consume(delivery(attempt=2), patience=200), bench.done) == (Processed("ch"), ["ch"])
+    assert (await consumer.consume(delivery(attempt=2), retry_budget=200), bench.done) == (Processed("ch"), ["ch"])
 
 
 @virtual_time
@@ -92,7 +92,7 @@ async def test_reconciliation_keeps_a_call_that_may_be_in_progress(failure, seco
     bench = EffectBench()
     consumer = bench.running(lands_after(bench, seconds, failure), look_up=bench.look_up, deadline=DEADLINE)
     with pytest.raises(type(failure)):
-        await consumer.consume(delivery(), patience=0)
+        await consumer.consume(delivery(), retry_budget=0)
     for expected in (["in-doubt"], states):
         await asyncio.sleep(200)
         await reconcile(bench.memory, [consumer])
@@ -138,11 +138,13 @@ async def test_a_crash_in_a_repetition_does_not_leave_the_first_calls_end():
     declared = {"look_up": bench.look_up, "keys_honoured_for": DAY, "deadline": DEADLINE}
     with pytest.raises(TransientFailure):
         await bench.running(lands_after(bench, 9999, TransientFailure("504")), **declared).consume(
-            delivery(), patience=0
+            delivery(), retry_budget=0
         )
     await asyncio.sleep(200)
     with pytest.raises(WorkerDied):
         await bench.running(lands_after(bench, 299, WorkerDied()), **declared).consume(
-            delivery(attempt=2), patience=200
+            delivery(attempt=2), retry_budget=200
         )
-    assert await bench.running(sold_out, **declared).consume(delivery(attempt=3), patience=200) == Processed("refund")
+    assert await bench.running(sold_out, **declared).consume(delivery(attempt=3), retry_budget=200) == Processed(
+        "refund"
+    )

@@ -29,8 +29,8 @@ async def test_an_in_doubt_call_keeps_its_lease_unless_keys_are_honoured(honoure
     charge = bench.call("ch", before=[TransientFailure("reset")])
     consumer = charging(bench, charge, look_up=bench.look_up, keys_honoured_for=honoured)
     with pytest.raises(TransientFailure):
-        await consumer.consume(delivery(), patience=0)
-    assert ending(await consumer.consume(delivery(attempt=2), patience=0)) == end
+        await consumer.consume(delivery(), retry_budget=0)
+    assert ending(await consumer.consume(delivery(attempt=2), retry_budget=0)) == end
 
 
 @virtual_time
@@ -38,8 +38,8 @@ async def test_a_retry_that_waits_for_its_own_claim_does_not_blame_only_another_
     bench = EffectBench()
     consumer = charging(bench, bench.call("ch", before=[TimeoutError()]))
     with pytest.raises(TimeoutError):
-        await consumer.consume(delivery(), patience=0)
-    outcome = await consumer.consume(delivery(attempt=2), patience=0)
+        await consumer.consume(delivery(), retry_budget=0)
+    outcome = await consumer.consume(delivery(attempt=2), retry_budget=0)
     assert "or by an earlier try" in outcome.description
 
 
@@ -64,7 +64,7 @@ async def test_a_call_that_timed_out_gets_time_to_arrive_before_the_look_up(caug
 async def test_a_timeout_asks_the_caller_to_wait_for_another_deadline():
     bench = EffectBench()
     with pytest.raises(TransientFailure) as raised:
-        await charging(bench, bench.call("ch", seconds=99)).consume(delivery(), patience=0)
+        await charging(bench, bench.call("ch", seconds=99)).consume(delivery(), retry_budget=0)
     assert raised.value.retry_after == 30
 
 
@@ -74,7 +74,7 @@ async def test_the_lease_counts_from_the_start_of_its_write():
     bench.store.on_commit = [lambda: asyncio.sleep(31)]
     consumer = charging(bench, bench.call("ch"))
     with pytest.raises(TransientFailure, match="claim expired"):
-        await consumer.consume(delivery(), patience=0)
+        await consumer.consume(delivery(), retry_budget=0)
     assert bench.done == []
     assert await consumer.consume(delivery(attempt=2)) == Processed("ch")
 
@@ -86,7 +86,7 @@ async def test_a_key_lasts_its_lifetime_less_deadline_and_clock_skew(seconds, en
     charge = bench.call("ch", before=[TransientFailure("reset")])
     consumer = charging(bench, charge, keys_honoured_for=timedelta(hours=1))
     with pytest.raises(TransientFailure):
-        await consumer.consume(delivery(), patience=0)
+        await consumer.consume(delivery(), retry_budget=0)
     await asyncio.sleep(seconds)
     assert ending(await consumer.consume(delivery(attempt=2))) == end
 
@@ -106,7 +106,7 @@ async def test_a_stalled_owner_meets_its_rewritten_claim(after, answer, result):
         return receipt
 
     consumer = bench.running(order)
-    owner = asyncio.create_task(consumer.consume(delivery(), patience=3_000))
+    owner = asyncio.create_task(consumer.consume(delivery(), retry_budget=3_000))
     assert await bench.alerts(consumer) == [True]
     (claim,) = await bench.listed()
     await resolve_effect(consumer, "1", claim.document.id, "charge", answer)
@@ -122,7 +122,7 @@ async def test_each_reconciliation_gets_further_than_the_last(monkeypatch):
     )
     for number in range(110):
         with pytest.raises(TransientFailure):
-            await consumer.consume(delivery(message_id=f"m{number}"), patience=0)
+            await consumer.consume(delivery(message_id=f"m{number}"), retry_budget=0)
     await asyncio.sleep(600)
     for expected in (60, 110):
         await reconcile(bench.memory, [consumer])

@@ -68,7 +68,7 @@ async def test_a_handler_that_fails_after_its_effect_repeats_it_on_no_delivery()
     bench, provider = Bench(), Provider()
     broken = bench.consumer(handler=failing_after(provider.charge), effects=(Effect(name="charge"),), claims=LEASE)
     with pytest.raises(ZeroDivisionError):
-        await broken.consume(delivery(), patience=0)
+        await broken.consume(delivery(), retry_budget=0)
     assert isinstance(
         await paying(bench, provider, keys_honoured_for=timedelta()).consume(delivery(attempt=2)), Processed
     )
@@ -97,7 +97,7 @@ async def test_a_call_that_was_not_done_is_made() -> None:
     bench, provider = Bench(), Provider(honours_keys=False)
     provider.before = [TransientFailure("down"), TransientFailure("still down")]
     consumer = paying(bench, provider, look_up=provider.look_up)
-    assert isinstance(await consumer.consume(delivery(), patience=300), Processed)
+    assert isinstance(await consumer.consume(delivery(), retry_budget=300), Processed)
     assert (provider.calls, len(provider.charges)) == (3, 1)
 
 
@@ -128,7 +128,7 @@ async def test_a_key_that_the_provider_has_forgotten_is_not_used_again() -> None
     provider.after = [TransientFailure("no answer")]
     consumer = paying(bench, provider)
     with pytest.raises(TransientFailure):
-        await consumer.consume(delivery(), patience=0)
+        await consumer.consume(delivery(), retry_budget=0)
     bench.clock.advance(DAY.total_seconds())
     outcome = await consumer.consume(delivery(attempt=2))
     assert isinstance(outcome, Rejected)
@@ -151,7 +151,7 @@ async def test_who_meets_a_claim_waits_and_gives_the_message_back() -> None:
     went_on, second = asyncio.Event(), []
 
     async def slow(key: str) -> Any:
-        second.append(await paying(bench, provider).consume(delivery(attempt=2), patience=5))
+        second.append(await paying(bench, provider).consume(delivery(attempt=2), retry_budget=5))
         went_on.set()
         return await provider.charge(key)
 
@@ -179,8 +179,8 @@ async def test_a_claim_of_the_dead_is_taken_over_after_its_time() -> None:
     with pytest.raises(WorkerDied):
         await dying.consume(delivery())
     heir = paying(bench, provider, look_up=provider.look_up)
-    assert isinstance(await heir.consume(delivery(attempt=2), patience=60), Busy)
-    assert isinstance(await heir.consume(delivery(attempt=3), patience=60), Processed)
+    assert isinstance(await heir.consume(delivery(attempt=2), retry_budget=60), Busy)
+    assert isinstance(await heir.consume(delivery(attempt=3), retry_budget=60), Processed)
     assert (provider.calls, len(provider.charges)) == (1, 1)
 
 
@@ -256,7 +256,7 @@ async def test_a_call_ends_with_its_claim() -> None:
     effect = Effect(name="charge", deadline=timedelta(hours=1), look_up=provider.look_up)
     began = bench.clock.monotonic()
     with pytest.raises(TransientFailure, match="did not respond"):
-        await bench.consumer(handler=handle, effects=(effect,), claims=LEASE).consume(delivery(), patience=0)
+        await bench.consumer(handler=handle, effects=(effect,), claims=LEASE).consume(delivery(), retry_budget=0)
     assert cancelled[0] - began <= LEASE.lease.total_seconds()
 
 
@@ -265,7 +265,7 @@ async def test_an_effect_that_is_not_declared_is_a_programming_error() -> None:
     bench, provider = Bench(), Provider()
     consumer = bench.consumer(handler=failing_after(provider.charge))
     with pytest.raises(LookupError, match="declares no effect 'charge'"):
-        await consumer.consume(delivery(), patience=0)
+        await consumer.consume(delivery(), retry_budget=0)
     assert provider.calls == 0
 
 
@@ -326,7 +326,7 @@ async def test_what_was_claimed_and_never_called_is_not_uncertain() -> None:
     consumer = paying(bench, provider, "charge", "ship")
     bench.store.on_commit = [lambda: asyncio.sleep(0), TransientFailure("down")]
     with pytest.raises(TransientFailure):
-        await consumer.consume(delivery(), patience=0)
+        await consumer.consume(delivery(), retry_budget=0)
     assert isinstance(await consumer.consume(delivery(attempt=2)), Processed)
     assert (provider.calls, len(set(provider.charges))) == (2, 2)
 

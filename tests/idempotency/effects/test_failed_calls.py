@@ -46,7 +46,7 @@ async def test_a_swallowed_failure_commits_nothing_and_keeps_the_providers_delay
 
     consumer = bench.running(order)
     with pytest.raises(TransientFailure, match="raise Refused") as raised:
-        await consumer.consume(delivery(), patience=0)
+        await consumer.consume(delivery(), retry_budget=0)
 
     assert (raised.value.retry_after, raised.value.from_provider) == (700, True)
     assert (await consumer.consume(delivery(attempt=2)), bench.done) == (Processed(None), ["ship"])

@@ -12,7 +12,7 @@ import pytest
 from pydantic import BaseModel, Field, TypeAdapter, field_serializer
 
 from shared.idempotency import Effect, LikelyMistake, Malformed, Processed, TransientFailure, Upsert
-from shared.idempotency.identity.fields import Ignore, Include
+from shared.idempotency.keys.fields import Ignore, Include
 from tests.support.counter import delivery, parse
 from tests.support.effect_bench import EffectBench, ending, virtual_time
 from tests.support.payments import WorkerDied
@@ -107,7 +107,7 @@ class Shop(EffectBench):
         """Deliver a message until it has an outcome. The second delivery has the body `copy`."""
         body = body or {"cents": 500}
         with suppress(TransientFailure, WorkerDied):
-            return await self.payer.consume(traced(delivery(body)), patience=0)
+            return await self.payer.consume(traced(delivery(body)), retry_budget=0)
 
         await asyncio.sleep(600)
         return await self.payer.consume(traced(delivery(copy or body, attempt=2)))
@@ -269,7 +269,7 @@ async def test_a_copy_with_an_amount_that_the_fingerprint_leaves_out_does_not_ge
 
 async def interrupted_step(shop):
     with pytest.raises(WorkerDied):
-        await shop.payer.consume(traced(delivery({"cents": 500})), patience=0)
+        await shop.payer.consume(traced(delivery({"cents": 500})), retry_budget=0)
 
     await asyncio.sleep(600)
     (claim,) = await shop.listed()

@@ -46,7 +46,9 @@ def asking(perform, request="a", *, then=None):
 
 async def interrupted(bench, perform, request="a"):
     with pytest.raises(TransientFailure, match="later"):
-        await bench.running(asking(perform, request, then=TransientFailure("later"))).consume(delivery(), patience=0)
+        await bench.running(asking(perform, request, then=TransientFailure("later"))).consume(
+            delivery(), retry_budget=0
+        )
 
 
 @pytest.mark.parametrize(("prompt", "calls"), [("a", ["a"]), ("b", ["a", "b"])])
@@ -69,7 +71,7 @@ async def test_doubt_means_calling_again(failure):
     bench = Model()
     consumer = bench.running(asking(bench.call("a", after=[failure])))
     with pytest.raises((ConnectionError, TransientFailure, WorkerDied)):
-        await consumer.consume(delivery(), patience=0)
+        await consumer.consume(delivery(), retry_budget=0)
     assert await bench.alerts(consumer) == []
     assert (await consumer.consume(delivery(attempt=2)), bench.done) == (Processed("a"), ["a", "a"])
     assert bench.never_needed_an_operator()
@@ -80,9 +82,9 @@ async def test_a_slow_call_needs_a_longer_deadline_and_its_copy_waits():
     bench = Model()
     handler = asking(bench.call("a", seconds=45))
     with pytest.raises(TransientFailure, match="`deadline` of 30 s"):
-        await bench.running(handler).consume(delivery(), patience=0)
+        await bench.running(handler).consume(delivery(), retry_budget=0)
     consumer = bench.running(handler, deadline=timedelta(minutes=2))
-    outcomes = await asyncio.gather(*(consumer.consume(delivery(attempt=2), patience=200) for _ in range(2)))
+    outcomes = await asyncio.gather(*(consumer.consume(delivery(attempt=2), retry_budget=200) for _ in range(2)))
     assert (sorted(map(ending, outcomes)), bench.done) == (["Duplicate", "Processed"], ["a", "a"])
     assert bench.never_needed_an_operator()
 
@@ -95,7 +97,7 @@ async def test_a_caught_failure_commits_at_once():
         with suppress(ConnectionError):
             return await work.effect("ask", bench.call("a", after=[ConnectionError()]), request="a")
 
-    assert await bench.running(handle).consume(delivery(), patience=0) == Processed(None)
+    assert await bench.running(handle).consume(delivery(), retry_budget=0) == Processed(None)
 
 
 @virtual_time
@@ -185,7 +187,7 @@ async def test_a_second_call_needs_a_key_unless_its_request_is_known_to_differ(p
             await work.effect("ask", bench.call("answer"), request=prompt)
 
     with pytest.raises(LikelyMistake, match="twice with the same key"):
-        await bench.running(handle).consume(delivery(), patience=0)
+        await bench.running(handle).consume(delivery(), retry_budget=0)
 
 
 @virtual_time

@@ -66,9 +66,9 @@ class Payout(EffectBench):
 
     async def again_with(self, cents):
         with pytest.raises(TransientFailure, match="later"):
-            await self.payer.consume(delivery(), patience=0)
+            await self.payer.consume(delivery(), retry_budget=0)
         self.cents, self.can_finish = cents, True
-        return await self.payer.consume(delivery(attempt=2), patience=200)
+        return await self.payer.consume(delivery(attempt=2), retry_budget=200)
 
     async def operate(self, action, *arguments, **options):
         (claim,) = await self.listed()
@@ -160,7 +160,7 @@ async def test_an_operator_can_close_the_message():
 async def test_adding_or_removing_the_request_strands_no_claim(explicit):
     payout = Payout(explicit=explicit)
     with pytest.raises(TransientFailure):
-        await payout.payer.consume(delivery(), patience=0)
+        await payout.payer.consume(delivery(), retry_budget=0)
     payout.explicit, payout.can_finish = not explicit, True
     assert await payout.payer.consume(delivery(attempt=2)) == Processed(100)
 
@@ -223,7 +223,7 @@ async def test_a_request_without_a_json_form_fails_before_the_call(request_):
             await work.effect("charge", bench.call("ch"), request=request_)
 
     with pytest.raises(TypeError, match="request of effect charge must be JSON"):
-        await bench.running(pay).consume(delivery(), patience=0)
+        await bench.running(pay).consume(delivery(), retry_budget=0)
     assert bench.done == []
 
 
@@ -237,7 +237,7 @@ async def test_a_loop_over_different_requests_needs_keys():
             await work.effect("charge", charge, request=cents)
 
     with pytest.raises(ValueError, match="key=item"):
-        await bench.running(pay).consume(delivery(), patience=0)
+        await bench.running(pay).consume(delivery(), retry_budget=0)
 
 
 @pytest.mark.parametrize("request_", [None, 5])
@@ -253,7 +253,7 @@ async def test_a_loop_over_equal_items_fails_even_if_caught(request_, rebuild):
                 await work.effect("charge", rebuild(charge), request=request_)
 
     with pytest.raises(LikelyMistake, match="key=item"):
-        await bench.running(pay).consume(delivery(), patience=0)
+        await bench.running(pay).consume(delivery(), retry_budget=0)
     assert (bench.done, len(await bench.listed())) == (["ch"], 1)
 
 
@@ -279,7 +279,7 @@ async def test_a_retry_loop_is_no_mistake(request_, failure):
                 return [await work.effect(name, partial(calls[name]), request=request_) for name in calls]
         return "refused"
 
-    outcome = await bench.running(order, keys_honoured_for=DAY).consume(delivery(), patience=0)
+    outcome = await bench.running(order, keys_honoured_for=DAY).consume(delivery(), retry_budget=0)
     assert outcome == Processed("refused" if isinstance(failure, Refused) else ["charge", "ship"])
 
 
@@ -293,7 +293,7 @@ async def test_without_requests_a_loop_does_not_take_one_refusal_for_every_item(
                 await work.effect("charge", bench.call(card, before=failures), request=None)
 
     with pytest.raises(LikelyMistake, match="key=item"):
-        await bench.running(pay).consume(delivery(), patience=0)
+        await bench.running(pay).consume(delivery(), retry_budget=0)
 
 
 @pytest.mark.parametrize(("failure", "repeatable"), [(Refused("no"), False), (ConnectionError(), True)], ids=repr)
@@ -309,7 +309,7 @@ async def test_without_requests_a_failure_that_needs_no_retry_hides_no_missing_k
 
     consumer = bench.consumer(handler=pay, effects=[Effect(name="charge"), Effect(name="mail", repeatable=repeatable)])
     with pytest.raises(LikelyMistake, match="key=item"):
-        await consumer.consume(delivery(), patience=0)
+        await consumer.consume(delivery(), retry_budget=0)
 
 
 @pytest.mark.parametrize("repeatable", [False, True])
@@ -323,7 +323,7 @@ async def test_without_requests_one_failure_allows_one_retry(repeatable):
                 await work.effect("charge", bench.call(item, before=failures), request=None)
 
     with pytest.raises(LikelyMistake, match="key=item"):
-        await bench.running(pay, repeatable=repeatable).consume(delivery(), patience=0)
+        await bench.running(pay, repeatable=repeatable).consume(delivery(), retry_budget=0)
     assert bench.done == ["a"]
 
 

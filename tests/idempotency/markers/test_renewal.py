@@ -8,8 +8,8 @@ from pydantic import BaseModel
 
 from shared.app import Adapters, IdempotentApp, Runtime
 from shared.idempotency import Duplicate, Effect, InboxMarker, Processed, Rejected, RetentionWindow, TransientFailure
-from shared.idempotency.storage.store import Replace
-from shared.operations.failed_messages.prediction import Advice, predict
+from shared.idempotency.database.store import Replace
+from shared.operations.failed_messages.copies.prediction import Advice, predict
 from shared.testing import Harness
 from tests.support.counter import DAY, delivery, kinds, many
 
@@ -129,7 +129,7 @@ async def test_a_failed_renewal_fails_no_copy(inbox):
     inbox.clock.advance(QUARTER)
 
     inbox.store.on_commit = [TransientFailure("The database is down.")]
-    assert isinstance(await consumer.consume(delivery(attempt=2), patience=0), Duplicate)
+    assert isinstance(await consumer.consume(delivery(attempt=2), retry_budget=0), Duplicate)
     assert not inbox.store.on_commit
 
 

@@ -6,7 +6,7 @@ from datetime import timedelta
 import pytest
 
 from shared.idempotency import CompletedMarkers, Duplicate, Processed, StoreCall
-from shared.idempotency.storage.store import Traits
+from shared.idempotency.database.store import Traits
 from shared.stores.memory import MemoryStore
 from tests.support.counter import DAY, kinds, many
 

@@ -51,7 +51,7 @@ async def test_an_empty_meaning_turns_the_comparison_off_also_for_existing_marke
 
 async def test_another_subject_is_a_mismatch_although_only_the_first_handler_has_a_meaning(bench):
     await bench.consumer(meaning=lambda _: ["EUR"]).consume(about("Paid"))
-    outcome = await bench.consumer().consume(about("Shipped"), patience=0)
+    outcome = await bench.consumer().consume(about("Shipped"), retry_budget=0)
     assert outcome.reason is Reason.FINGERPRINT_MISMATCH
 
 
@@ -75,6 +75,6 @@ async def test_another_subject_does_not_take_over_a_claim(inbox):
 
     consumer = inbox.consumer(handler=pay, effects=[Effect(name="charge")])
     with pytest.raises(KeyError):
-        await consumer.consume(about("Paid"), patience=0)
+        await consumer.consume(about("Paid"), retry_budget=0)
     assert (await consumer.consume(about("Cancelled", attempt=2))).reason is Reason.FINGERPRINT_MISMATCH
     assert (await consumer.consume(about("Paid", attempt=2)), len(calls)) == (Processed(None), 1)

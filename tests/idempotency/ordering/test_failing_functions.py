@@ -6,9 +6,9 @@ from math import inf
 
 import pytest
 
-from shared.idempotency import BodyField, Holding, Line, Malformed, Refused, TransientFailure
+from shared.idempotency import BodyField, Holding, Malformed, Refused, SessionSettings, TransientFailure
+from shared.idempotency.config.routing import Routing
 from shared.idempotency.ordering.missing import naming
-from shared.idempotency.routing import Routing
 from shared.operations.failed_messages.identification import key_of
 from tests.support.counter import Bench, delivery
 
@@ -43,7 +43,7 @@ def steps(bench=None, **options):
         if not message["amount"]:
             raise Refused("No amount.")
 
-    return (bench or Bench()).consumer(handler=handle, line=Line(LAST), **options)
+    return (bench or Bench()).consumer(handler=handle, sessions=SessionSettings(LAST), **options)
 
 
 async def send(consumer, delivery, **options):
@@ -57,7 +57,7 @@ async def test_a_gap_from_a_database_outage_is_written_although_the_next_partiti
     consumer = steps(bench, partition=Flaky())
     bench.store.on_commit = [TransientFailure("Down.")] * 100
     with pytest.raises(TransientFailure):
-        await send(consumer, message("1", LAST), patience=0)
+        await send(consumer, message("1", LAST), retry_budget=0)
 
     bench.store.on_commit = []
     consumer.handlers[0].partition.fail(2, error)
@@ -68,7 +68,7 @@ async def test_a_gap_from_a_database_outage_is_written_although_the_next_partiti
 async def test_a_last_delivery_leaves_a_gap_if_its_partition_is_read_once(calls, after):
     consumer = steps(partition=Flaky())
     consumer.handlers[0].partition.fail(calls, TransientFailure, after=after)
-    assert await send(consumer, message("1", LAST), patience=0) == "Failed"
+    assert await send(consumer, message("1", LAST), retry_budget=0) == "Failed"
 
     consumer.handlers[0].partition.fail(0)
     assert await send(consumer, message("2")) == "Blocked"

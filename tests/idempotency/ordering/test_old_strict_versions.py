@@ -8,11 +8,11 @@ from shared.app import IdempotentApp, Topology
 from shared.idempotency import (
     AfterRejection,
     Duplicate,
-    Line,
     Processed,
     Reason,
     Refused,
     Rejected,
+    SessionSettings,
     Stale,
     Versions,
 )
@@ -116,7 +116,9 @@ async def test_a_handlers_refusal_with_the_same_text_leaves_a_gap():
 async def test_no_gap_is_reported_or_stored(after_rejection):
     bench = Bench()
     events = []
-    consumer = changed_consumer(setting(bench, strict=True), line=Line(10, after_rejection), hook=events.append)
+    consumer = changed_consumer(
+        setting(bench, strict=True), sessions=SessionSettings(10, after_rejection), hook=events.append
+    )
     await consumer.consume_all([said(version) for version in range(1, 41)])
     commits = bench.store.calls.count("commit")
 

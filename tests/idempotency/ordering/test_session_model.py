@@ -8,7 +8,7 @@ from typing import Any
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from shared.idempotency import IdempotentConsumer, Line, Refused, Rejected, TransientFailure, UnitOfWork
+from shared.idempotency import IdempotentConsumer, Refused, Rejected, SessionSettings, TransientFailure, UnitOfWork
 from tests.support.counter import Bench, delivery
 
 DELIVERIES = 3
@@ -58,7 +58,7 @@ class Session:
             done = await work.get("done") or {"id": "done", "steps": []}
             work.upsert(done | {"steps": [*done["steps"], message["number"]]})
 
-        return self.bench.consumer(handler=step, line=Line(DELIVERIES))
+        return self.bench.consumer(handler=step, sessions=SessionSettings(DELIVERIES))
 
     def send(self, kind: int) -> None:
         self.waiting.append(Message(self.sent, kind))
@@ -91,7 +91,7 @@ class Session:
         body = {"amount": message.kind, "number": message.number}
         came = delivery(body, message_id=str(message.number), attempt=message.attempts)
         try:
-            outcome = await self.workers[0].consume(came, patience=0)
+            outcome = await self.workers[0].consume(came, retry_budget=0)
         except TransientFailure:
             return
         # A worker that dies with the last delivery leaves no trace: the one gap that nobody can be told of.

@@ -3,7 +3,7 @@
 import pytest
 
 from shared.idempotency import Effect, Processed, Reason, Stale, Superseded, TransientFailure, Versions
-from shared.idempotency.ordering.sessions import Line
+from shared.idempotency.config.sessions import SessionSettings
 from tests.support.counter import delivery, kinds, parse
 
 STRICT = Versions(lambda delivery: parse(delivery)["version"], entity=lambda _: "order", strict=True)
@@ -24,13 +24,13 @@ async def stored_ids(bench):
 
 
 @pytest.mark.parametrize("is_batch", [False, True])
-@pytest.mark.parametrize("line", [None, Line(10)], ids=["no session", "session"])
+@pytest.mark.parametrize("line", [None, SessionSettings(10)], ids=["no session", "session"])
 async def test_the_next_version_runs_and_the_dropped_one_writes_nothing(bench, is_batch, line):
-    consumer = bench.consumer(handler=apply, versions=STRICT, line=line)
+    consumer = bench.consumer(handler=apply, versions=STRICT, sessions=line)
     steps = [step(1, is_outdated=True), step(2), step(3, is_outdated=True), step(4)]
     batches = [steps] if is_batch else [[message] for message in steps]
 
-    outcomes = [outcome for batch in batches for outcome in await consumer.consume_all(batch, patience=0)]
+    outcomes = [outcome for batch in batches for outcome in await consumer.consume_all(batch, retry_budget=0)]
     assert outcomes == [Stale("The order is closed."), Processed(None)] * 2
     assert await stored_ids(bench) == ["step-2", "step-4"]
 
@@ -41,7 +41,7 @@ async def test_the_message_ends_only_once_its_version_is_counted(inbox, fault):
     inbox.store.on_commit = [fault]
 
     assert isinstance(await consumer.consume(step(1, is_outdated=True)), Stale)
-    assert isinstance(await consumer.consume(step(2), patience=0), Processed)
+    assert isinstance(await consumer.consume(step(2), retry_budget=0), Processed)
 
 
 async def test_another_message_that_takes_the_version_first_is_not_overwritten(inbox):
@@ -70,4 +70,4 @@ async def test_a_version_is_not_counted_while_its_call_is_unaccounted(inbox):
     consumer = inbox.consumer(handler=charge_and_apply, versions=STRICT, effects=[Effect(name="charge")])
     assert (await consumer.consume(step(1, is_outdated=True))).reason is Reason.UNACCOUNTED
     with pytest.raises(TransientFailure, match="Version 1 has not arrived"):
-        await consumer.consume(step(2), patience=0)
+        await consumer.consume(step(2), retry_budget=0)

@@ -36,7 +36,7 @@ def bench() -> Bench:
 
 
 async def test_markers_promised_and_never_found_are_transient(bench):
-    """A conflict on a marker that no read shows is given back when patience ends; nothing runs for ever."""
+    """A conflict on a marker that no read shows is given back when the retry budget ends; nothing runs for ever."""
     await bench.consumer().consume_all(many(3))
 
     async def read_many(partition, ids, *, bookmark=None):
@@ -47,13 +47,13 @@ async def test_markers_promised_and_never_found_are_transient(bench):
 
     bench.store.read_many, bench.store.read = read_many, read
     with pytest.raises(TransientFailure, match="not yet readable"):
-        await bench.consumer().consume_all(many(3), patience=5)
+        await bench.consumer().consume_all(many(3), retry_budget=5)
 
 
 async def test_an_answer_lost_after_the_commit_is_recognised_as_our_own(bench):
     """One read of the markers tells that it was us: all processed, nothing committed again."""
     bench.store.on_commit = ["lose the answer"]
-    outcomes = await bench.consumer().consume_all(many(10), patience=60)
+    outcomes = await bench.consumer().consume_all(many(10), retry_budget=60)
     assert kinds(outcomes) == [Processed] * 10
     assert bench.store.calls == ["read", "commit", "read_many"]
 
@@ -61,7 +61,7 @@ async def test_an_answer_lost_after_the_commit_is_recognised_as_our_own(bench):
 async def test_a_doubtful_commit_that_never_happened_is_committed_again(bench):
     """The markers are looked for, are not there, and the work is done."""
     bench.store.on_commit = [Doubtful("no answer")]
-    assert kinds(await bench.consumer().consume_all(many(10), patience=60)) == [Processed] * 10
+    assert kinds(await bench.consumer().consume_all(many(10), retry_budget=60)) == [Processed] * 10
     assert await bench.total() == 10
 
 
@@ -86,7 +86,7 @@ async def test_a_document_that_another_message_created_rejects_its_event_alone(b
         work.create({"id": f"d{message['amount']}"})
 
     events = [delivery({"amount": n}, message_id=f"m{n}") for n in range(3)]
-    outcomes = await bench.consumer(handler=blind).consume_all(events, patience=60)
+    outcomes = await bench.consumer(handler=blind).consume_all(events, retry_budget=60)
     assert kinds(outcomes) == [Processed, Rejected, Processed]
     assert outcomes[1].reason is Reason.ALREADY_EXISTS
 
@@ -94,7 +94,7 @@ async def test_a_document_that_another_message_created_rejects_its_event_alone(b
 async def test_an_outage_is_waited_out(bench):
     """Throttled three times, then done."""
     bench.store.on_commit = [TransientFailure("throttled")] * 3
-    assert kinds(await bench.consumer().consume_all(many(10), patience=60)) == [Processed] * 10
+    assert kinds(await bench.consumer().consume_all(many(10), retry_budget=60)) == [Processed] * 10
 
 
 async def test_a_failing_partition_does_not_hold_up_the_others(bench):
@@ -178,7 +178,7 @@ async def test_a_handler_that_asks_for_later_is_not_overtaken(bench):
 
     events = [delivery({"amount": n}, message_id=f"m{n}") for n in (1, 2, 3)]
     with pytest.raises(TransientFailure, match="not yet"):
-        await bench.consumer(handler=choosy).consume_all(events, patience=5)
+        await bench.consumer(handler=choosy).consume_all(events, retry_budget=5)
     assert await bench.total() == 1
 
 
@@ -186,7 +186,7 @@ async def test_an_outage_is_asked_about_once_and_not_for_each_event(bench):
     """The handler's own read finds the database down: that is no single event's matter."""
     bench.store.on_read = [TransientFailure("down")] * 100
     with pytest.raises(TransientFailure, match="down"):
-        await bench.consumer().consume_all(many(50), patience=0)
+        await bench.consumer().consume_all(many(50), retry_budget=0)
     assert bench.store.calls == ["read"]
 
 
@@ -323,7 +323,7 @@ async def test_what_was_not_committed_is_not_remembered(bench):
     consumer = bench.consumer(cache=CompletedMarkers(100, DAY.duration))
     bench.store.on_commit = [TransientFailure("down")]
     with pytest.raises(TransientFailure):
-        await consumer.consume_all(many(3), patience=0)
+        await consumer.consume_all(many(3), retry_budget=0)
     assert kinds(await consumer.consume_all(many(3))) == [Processed] * 3
 
 
@@ -375,7 +375,7 @@ async def test_two_messages_that_create_the_same_document_do_not_hold_up_the_bat
         work.create({"id": f"d{message['amount']}"})
 
     events = [delivery({"amount": n}, message_id=id) for id, n in (("a", 1), ("b", 1), ("c", 2))]
-    outcomes = await bench.consumer(handler=blind).consume_all(events, patience=60)
+    outcomes = await bench.consumer(handler=blind).consume_all(events, retry_budget=60)
     assert kinds(outcomes) == [Processed, Rejected, Processed]
     assert outcomes[1].reason is Reason.ALREADY_EXISTS
 
@@ -402,7 +402,7 @@ async def test_two_owners_of_a_partition_have_one_effect(bench):
     """Old and new owner run the same events at the same time: every event counts once."""
     events = [*many(20, account="a"), *many(20, account="b")]
     consumer = bench.consumer()
-    both = await asyncio.gather(*(consumer.consume_all(events, patience=60) for _ in range(2)))
+    both = await asyncio.gather(*(consumer.consume_all(events, retry_budget=60) for _ in range(2)))
     for one, other in zip(*both, strict=True):
         assert sorted(kinds([one, other]), key=str) == [Duplicate, Processed]
     assert (await bench.total("a"), await bench.total("b")) == (20, 20)
@@ -434,7 +434,7 @@ async def test_any_interleaving_of_redeliveries_gives_the_sums_of_one_pass(batch
         for fault in trouble
     ]
     consumer = bench.consumer(random=random.Random(1).random)  # noqa: S311 - jitter of a test
-    runs = [consumer.consume_all([movement(n) for n in batch], patience=900) for batch in batches]
+    runs = [consumer.consume_all([movement(n) for n in batch], retry_budget=900) for batch in batches]
     outcomes = await asyncio.gather(*runs) if together else [await run for run in runs]
     seen = {n for batch in batches for n in batch}
     for account in "012":

@@ -22,7 +22,7 @@ from shared.idempotency import (
     TransientFailure,
     UnitOfWork,
 )
-from shared.idempotency.processing import committer
+from shared.idempotency.processing import commit
 from tests.support.counter import DAY, Bench, delivery
 from tests.support.relaying import EVENTS, unsent_in
 
@@ -105,7 +105,7 @@ async def one_by_one(bench: Bench, came: list[Delivery]) -> list[Outcome | str]:
             ends.append(WAITS)
             continue
         try:
-            ends.append(shown(await consumer.consume(each, patience=0)))
+            ends.append(shown(await consumer.consume(each, retry_budget=0)))
         except (TransientFailure, ZeroDivisionError, ValueError, LookupError) as error:
             ends.append(retried.setdefault(each.partition_key, type(error).__name__))
     return ends
@@ -114,7 +114,7 @@ async def one_by_one(bench: Bench, came: list[Delivery]) -> list[Outcome | str]:
 async def together(bench: Bench, came: list[Delivery]) -> list[Outcome | str]:
     """What the hook is told of each: the call itself raises the first exception only."""
     with suppress(TransientFailure, ZeroDivisionError, ValueError, LookupError):
-        await bench.consumer(publishes=(EVENTS,)).consume_all(came, patience=0)
+        await bench.consumer(publishes=(EVENTS,)).consume_all(came, retry_budget=0)
     told = {id(event.delivery): event for event in bench.events if type(event).__name__ == "DeliveryEnded"}
     ended = [told[id(each)] for each in came]
     return [shown(end.outcome) if end.outcome else type(end.error).__name__ for end in ended]
@@ -162,7 +162,7 @@ async def test_a_batch_ends_as_its_deliveries_one_by_one(entities, came, before,
     arrivals = [arrival(message, entities) for message in came]
     for bench in (apart, batched):
         await one_by_one(bench, [arrival(message, entities) for message in before])
-    with patch.object(committer, "MAX_OPERATIONS", room), patch.object(committer.Committer, "is_full", False):
+    with patch.object(commit, "MAX_OPERATIONS", room), patch.object(commit.Committer, "is_full", False):
         ends = await together(batched, arrivals)
     assert ends == await one_by_one(apart, arrivals)
     assert await left(batched) == await left(apart)

@@ -106,7 +106,7 @@ async def test_awaiting_a_cancelled_task_is_an_unexpected_exception(inbox):
         await task
 
     with pytest.raises(RuntimeError, match="cancelled"):
-        await inbox.consumer(handler=handler).consume(delivery(), patience=2)
+        await inbox.consumer(handler=handler).consume(delivery(), retry_budget=2)
     assert inbox.clock.slept == [1]
 
 

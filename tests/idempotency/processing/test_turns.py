@@ -48,10 +48,10 @@ async def contended(handler=deposit, **options):
     return bench, consumer
 
 
-def start(consumer, *bodies, patience=0):
+def start(consumer, *bodies, retry_budget=0):
     """Start an invocation for each body. The message ids are g0, g1 and so on."""
     messages = [delivery(body, message_id=f"g{n}") for n, body in enumerate(bodies)]
-    return [asyncio.create_task(consumer.consume(each, patience=patience)) for each in messages]
+    return [asyncio.create_task(consumer.consume(each, retry_budget=retry_budget)) for each in messages]
 
 
 def amounts(*values):
@@ -141,7 +141,9 @@ async def test_failing_members_do_not_take_the_others_with_them():
 async def test_a_hanging_member_delays_the_others_by_one_turn():
     bench, consumer = await contended()
     began = bench.clock.monotonic()
-    first, hanging, last = start(consumer, {"amount": 1}, {"amount": 10, "seconds": 60}, {"amount": 2}, patience=210)
+    first, hanging, last = start(
+        consumer, {"amount": 1}, {"amount": 10, "seconds": 60}, {"amount": 2}, retry_budget=210
+    )
     assert [(await each).result for each in (first, last)] == [1, 3]
     assert bench.clock.monotonic() - began <= LONGEST_TURN + 5 * LATENCY
     assert (await hanging).result == 13
@@ -200,7 +202,7 @@ async def test_a_cancelled_member_does_not_cancel_the_others(cancelled, after):
 async def test_after_a_lost_response_every_member_reads_its_marker_and_none_runs_again():
     bench, consumer = await contended()
     bench.faults.on_commit = ["lose the answer"]
-    outcomes = await asyncio.gather(*start(consumer, *amounts(1, 2, 4), patience=5))
+    outcomes = await asyncio.gather(*start(consumer, *amounts(1, 2, 4), retry_budget=5))
     assert outcomes == [Processed(1), Processed(3), Processed(7)]
     assert bench.store.requests == {"read": 1 + 3, "commit": 1}
 
@@ -209,7 +211,7 @@ async def test_after_a_lost_response_every_member_reads_its_marker_and_none_runs
 async def test_every_member_of_a_throttled_commit_waits():
     bench, consumer = await contended()
     bench.faults.on_commit = [TransientFailure("429", retry_after=2)]
-    tasks = start(consumer, *amounts(1, 2, 4), patience=30)
+    tasks = start(consumer, *amounts(1, 2, 4), retry_budget=30)
     await asyncio.sleep(1.9)
     assert len(bench.store.commits) == 1
     await asyncio.gather(*tasks)
@@ -265,7 +267,7 @@ async def test_outgoing_messages_are_numbered_across_the_whole_commit():
 @virtual_time
 async def test_consumers_with_effects_read_only_committed_documents_and_commit_alone():
     bench, consumer = await contended(effects=(Effect(name="pay"),))
-    await asyncio.gather(*start(consumer, *amounts(1, 2, 4), patience=30))
+    await asyncio.gather(*start(consumer, *amounts(1, 2, 4), retry_budget=30))
     assert {len(operations) for operations in bench.store.commits} == {2}
     assert await bench.total() == 7
 
@@ -285,7 +287,7 @@ async def test_a_handler_that_conflicts_with_itself_is_named_and_runs_a_bounded_
 
     bench, consumer = await contended(handler)
     await bench.memory.commit("1", [Upsert("job", {"status": "queued"})])
-    before, culprit, after = start(consumer, {"amount": 1}, {"amount": 8, "job": True}, {"amount": 2}, patience=210)
+    before, culprit, after = start(consumer, {"amount": 1}, {"amount": 8, "job": True}, {"amount": 2}, retry_budget=210)
     assert [(await each).result for each in (before, after)] == [1, 3]
     with pytest.raises(TransientFailure, match=r"on document job\..* the handler of add conflicts with itself"):
         await culprit
@@ -300,7 +302,7 @@ async def seconds_beside_another_writer(process, seconds, interval):
 
     async def write():
         for n in count():
-            await other.consume(delivery({"amount": 0}, message_id=f"other-{n}"), patience=210)
+            await other.consume(delivery({"amount": 0}, message_id=f"other-{n}"), retry_budget=210)
             await asyncio.sleep(interval * gaps.uniform(0.5, 1.5))
 
     def hook(event):
@@ -316,7 +318,7 @@ async def seconds_beside_another_writer(process, seconds, interval):
 
 
 def as_batch(consumer, messages):
-    return consumer.consume_all(messages, patience=210)
+    return consumer.consume_all(messages, retry_budget=210)
 
 
 @pytest.mark.parametrize(("seconds", "interval"), [(0.02, 0.1), (0.04, 0.15), (0.1, 2)])
@@ -368,7 +370,7 @@ async def test_copies_of_waiting_requests_cost_no_more_than_new_requests(ids):
         bench, consumer = await contended(handler)
         runs.clear()
         began, body = bench.clock.monotonic(), {"amount": 1, "seconds": 0.05}
-        await asyncio.gather(*(consumer.consume(delivery(body, message_id=f"r{id}"), patience=210) for id in ids))
+        await asyncio.gather(*(consumer.consume(delivery(body, message_id=f"r{id}"), retry_budget=210) for id in ids))
         assert await bench.total() == len(runs) == len(set(ids))
         return bench.clock.monotonic() - began
 

@@ -8,7 +8,7 @@ from math import inf
 from typing import Any
 
 from shared.idempotency import Delivery, Rejected
-from shared.transports.event_hubs import PATIENCE
+from shared.transports.event_hubs import RETRY_BUDGET
 from tests.support.effect_bench import START
 
 from .broker import now
@@ -34,7 +34,7 @@ class Hub:
                 self._consumer, self._started, attempt, backoff = self._start(), now(), 1, _FIRST_BACKOFF
             try:
                 outcomes = await self._consumer.consume_all(
-                    [self._event(n, attempt, began) for n in events], patience=PATIENCE
+                    [self._event(n, attempt, began) for n in events], retry_budget=RETRY_BUDGET
                 )
             except Exception:  # noqa: BLE001 - the host retries the batch
                 await asyncio.sleep(backoff)

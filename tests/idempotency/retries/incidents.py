@@ -10,9 +10,9 @@ from itertools import count, product
 from math import ceil
 from typing import NamedTuple
 
-from shared.idempotency import AfterRejection, Busy, Delivery, Line, Rejected
+from shared.idempotency import AfterRejection, Busy, Delivery, Rejected, SessionSettings
 from shared.idempotency.errors import Released
-from shared.idempotency.threads.handler_threads import HandlerThreads
+from shared.idempotency.handlers.thread_pool import HandlerThreads
 from shared.stores.memory import MemoryStore
 from shared.transports import event_hubs, service_bus
 from tests.idempotency.slow_store import MortalProcess, SlowStore
@@ -128,9 +128,11 @@ class _Host:
             self.start_worker()
         deliveries = [self.delivery(n, attempt) for n in numbers]
         if self.is_hub:
-            call = self.consumer.consume_all(deliveries, patience=event_hubs.PATIENCE)
+            call = self.consumer.consume_all(deliveries, retry_budget=event_hubs.RETRY_BUDGET)
         else:
-            call = self.consumer.consume_all(deliveries, patience=service_bus.PATIENCE, queue=limits(_MAX_DELIVERIES))
+            call = self.consumer.consume_all(
+                deliveries, retry_budget=service_bus.RETRY_BUDGET, queue=limits(_MAX_DELIVERIES)
+            )
         invocation = asyncio.create_task(call)
         self.worker.invocations.append(invocation)
         await asyncio.wait({invocation}, timeout=_FUNCTION_TIMEOUT)
@@ -167,7 +169,7 @@ class _Host:
             self.handler(self.worker, self.is_broken),
             store=self.worker,
             stream=self.is_hub,
-            line=Line(_MAX_DELIVERIES, AfterRejection.GO_ON) if self.source == "session" else None,
+            sessions=SessionSettings(_MAX_DELIVERIES, AfterRejection.GO_ON) if self.source == "session" else None,
             threads=threads,
             counts_crashes=True,
             timeout=max(5, 2 * self.seconds),

@@ -11,9 +11,9 @@ from itertools import count, cycle
 from math import ceil
 from typing import NamedTuple
 
-from shared.idempotency import Delivery, Effect, Line, NotPerformed, Rejected, TransientFailure, Versions
+from shared.idempotency import Delivery, Effect, NotPerformed, Rejected, SessionSettings, TransientFailure, Versions
 from shared.stores.memory import MemoryStore
-from shared.transports.event_hubs import PATIENCE
+from shared.transports.event_hubs import RETRY_BUDGET
 from tests.support.effect_bench import START, LoopClock, run_virtually
 
 from .broker import WORK, Queue, consumer_of, limits, now
@@ -230,7 +230,7 @@ def _starter(case):
         handler,
         store=store,
         stream=case.source.endswith("hub"),
-        line=Line(case.max_deliveries) if case.source.endswith("session") else None,
+        sessions=SessionSettings(case.max_deliveries) if case.source.endswith("session") else None,
         versions=strict if case.source.startswith("strict") else None,
         effects=[Effect(name="call")] if case.error is provider else [],
     )
@@ -275,7 +275,7 @@ async def _read_hub(case):
     async def run_batch(batch, workers):
         for attempt in count(1):
             try:
-                return await next(workers).consume_all([event(n, attempt) for n in batch], patience=PATIENCE)
+                return await next(workers).consume_all([event(n, attempt) for n in batch], retry_budget=RETRY_BUDGET)
             except Exception:  # noqa: BLE001 - the host retries the batch
                 await asyncio.sleep(min(2 ** (attempt - 1), 60))
         return None

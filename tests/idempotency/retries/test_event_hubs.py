@@ -11,10 +11,10 @@ from unittest.mock import Mock
 import pytest
 
 from shared.idempotency import DeliveryEnded, Effect, Held, Holding, NotPerformed, Retrying, TransientFailure, Versions
+from shared.idempotency.database.partition_key import PartitionKey
 from shared.idempotency.ordering.latest_state import State
 from shared.idempotency.retries import history
 from shared.idempotency.retries.failure_records import first_failure
-from shared.idempotency.storage.partition_key import PartitionKey
 from shared.stores.memory import MemoryStore
 from tests.support.consumers import latest_state_consumer
 from tests.support.counter import delivery, parse

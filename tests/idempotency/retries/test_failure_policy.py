@@ -34,7 +34,7 @@ async def until_done(consumer, batch, hours=2):
     began = clock.monotonic()
     while clock.monotonic() - began < hours * HOUR:
         with suppress(Exception):
-            return await consumer.consume_all(batch, patience=0), clock.monotonic() - began
+            return await consumer.consume_all(batch, retry_budget=0), clock.monotonic() - began
         clock.advance(300)
     return None, hours * HOUR
 
@@ -51,7 +51,7 @@ async def test_later_events_wait_for_one_that_is_retried(inbox, error, failures)
 
     consumer = inbox.consumer(handler=flaky)
     with suppress(error):
-        await consumer.consume_all(numbered(1, 2, 4), patience=2)
+        await consumer.consume_all(numbered(1, 2, 4), retry_budget=2)
     assert [end.result["total"] for end in await consumer.consume_all(numbered(1, 2, 4))] == [1, 3, 7]
 
 
@@ -77,7 +77,7 @@ async def test_the_last_failure_of_an_outage_is_not_blamed_for_the_first_success
     for recovers in (None, None, None, "1"):
         down.discard(recovers)
         with pytest.raises(ConnectionError):
-            await consumer.consume_all(spread(2), patience=0)
+            await consumer.consume_all(spread(2), retry_budget=0)
 
 
 @pytest.mark.parametrize("bad", [{5}, {5, 6}, {2, 7}])
@@ -174,9 +174,9 @@ def test_invalid_transient_types_are_refused(inbox, transient):
         inbox.consumer(transient=transient)
 
 
-@pytest.mark.parametrize(("patience", "slept"), [(210, [210]), (5, [])], ids=["queue", "http"])
-async def test_a_long_retry_after_does_not_burn_deliveries(inbox, patience, slept):
+@pytest.mark.parametrize(("retry_budget", "slept"), [(210, [210]), (5, [])], ids=["queue", "http"])
+async def test_a_long_retry_after_does_not_burn_deliveries(inbox, retry_budget, slept):
     consumer = inbox.consumer(handler=raising(TransientFailure("429", retry_after=300)))
     with pytest.raises(TransientFailure):
-        await consumer.consume(delivery(), patience=patience)
+        await consumer.consume(delivery(), retry_budget=retry_budget)
     assert inbox.clock.slept == slept

@@ -19,10 +19,10 @@ def stumbling_over(*amounts):
     return handler
 
 
-async def call(consumer, *deliveries, patience=0.0):
+async def call(consumer, *deliveries, retry_budget=0.0):
     """One invocation that a bug may end."""
     try:
-        return await consumer.consume_all(deliveries, patience=patience)
+        return await consumer.consume_all(deliveries, retry_budget=retry_budget)
     except KeyError:
         return None
 
@@ -31,19 +31,21 @@ async def test_a_bug_is_tried_again_with_growing_pauses_before_the_message_is_gi
     """A minute inside the delivery, not a tenth of a second: ten deliveries take ten minutes."""
     consumer = inbox.consumer(handler=stumbling_over(5))
     with pytest.raises(KeyError):
-        await consumer.consume(delivery(), patience=210)
+        await consumer.consume(delivery(), retry_budget=210)
     assert inbox.clock.slept == [1, 2, 4, 8, 15, 15]
     retries = [event for event in inbox.events if isinstance(event, Retrying)]
     assert [event.delay for event in retries] == inbox.clock.slept
     assert {type(event.cause) for event in retries} == {KeyError}
 
 
-@pytest.mark.parametrize(("seconds", "patience", "slept"), [(60, 5, [1, 2]), (5, 60, [1, 2]), (0, 60, []), (60, 0, [])])
-async def test_neither_what_is_declared_nor_the_callers_patience_is_exceeded(inbox, seconds, patience, slept):
+@pytest.mark.parametrize(
+    ("seconds", "retry_budget", "slept"), [(60, 5, [1, 2]), (5, 60, [1, 2]), (0, 60, []), (60, 0, [])]
+)
+async def test_neither_what_is_declared_nor_the_callers_retry_budget_is_exceeded(inbox, seconds, retry_budget, slept):
     """The caller knows how long the lock lasts, the consumer how long holding makes sense."""
     consumer = inbox.consumer(handler=stumbling_over(5), holding=Holding(seconds=seconds))
     with pytest.raises(KeyError):
-        await consumer.consume(delivery(), patience=patience)
+        await consumer.consume(delivery(), retry_budget=retry_budget)
     assert inbox.clock.slept == slept
 
 
@@ -56,7 +58,7 @@ async def test_a_bug_that_heals_is_processed_in_the_same_delivery(inbox):
             raise error
         return await add(message, work)
 
-    assert await inbox.consumer(handler=healing).consume(delivery(), patience=60) == FIVE
+    assert await inbox.consumer(handler=healing).consume(delivery(), retry_budget=60) == FIVE
     assert not [event for event in inbox.events if isinstance(event, Held)]
 
 
@@ -69,7 +71,7 @@ async def test_only_what_fails_runs_again(inbox):
         return await stumbling_over(2)(message, work)
 
     events = [delivery({"amount": n}, message_id=f"m{n}", account=at) for n, at in ((1, "1"), (2, "1"), (3, "2"))]
-    await call(inbox.consumer(handler=handler), *events, patience=5)
+    await call(inbox.consumer(handler=handler), *events, retry_budget=5)
     assert (await inbox.total(), await inbox.total("2")) == (1, 3)
     assert ran.count(1) == ran.count(3) == 1
     assert ran.count(2) > 2
@@ -204,7 +206,7 @@ async def test_what_cannot_even_be_named_is_held_and_refused_like_any_other(inbo
 async def test_a_whole_batch_of_bad_code_is_held_together(inbox):
     """Fifty failing events share the pauses: a call takes its minute, not fifty."""
     consumer = inbox.consumer(handler=stumbling_over(1))
-    assert await call(consumer, *many(50), patience=60) is None
+    assert await call(consumer, *many(50), retry_budget=60) is None
     assert sum(inbox.clock.slept) < 60
 
 

@@ -6,9 +6,9 @@ from dataclasses import replace
 import pytest
 
 from shared.idempotency import Holding, LikelyMistake
+from shared.idempotency.retries.delivery_state import DeliveryState
 from shared.idempotency.retries.history import History
 from shared.idempotency.retries.policy import Action, Situation, decide, rejection_for
-from shared.idempotency.state.delivery_state import DeliveryState
 from tests.support.clock import ManualClock
 from tests.support.counter import delivery
 

@@ -10,9 +10,9 @@ from shared.idempotency import (
     Effect,
     Held,
     Holding,
-    Line,
     NotPerformed,
     Retrying,
+    SessionSettings,
     TransientFailure,
     Upsert,
     Versions,
@@ -200,7 +200,7 @@ async def test_a_resubmitted_message_is_not_rejected_for_its_earlier_failures():
         pytest.param(limits(), {"holding": Holding(release=False)}, id="release=False"),
         pytest.param(limits(), {"holding": Holding(seconds=60)}, id="explicit seconds"),
         pytest.param(limits(), {"holding": Holding(tries=3)}, id="explicit tries"),
-        pytest.param(limits(), {"line": Line(100)}, id="session"),
+        pytest.param(limits(), {"sessions": SessionSettings(100)}, id="session"),
     ],
 )
 @virtual_time

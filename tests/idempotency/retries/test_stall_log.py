@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from shared.idempotency import Line
+from shared.idempotency import SessionSettings
 from shared.idempotency.retries import stalls
 from shared.stores.memory import MemoryStore
 from tests.support.counter import delivery
@@ -54,12 +54,18 @@ async def test_the_line_for_a_database_outage_does_not_promise_that_longest_ends
 @any_failure
 @pytest.mark.parametrize(
     ("line", "count", "seconds", "expected"),
-    [(Line(100), 4, 500, 1), (Line(100), 9, 500, 1), (Line(100), 3, 500, 0), (Line(100), 4, 100, 0), (None, 4, 500, 0)],
+    [
+        (SessionSettings(100), 4, 500, 1),
+        (SessionSettings(100), 9, 500, 1),
+        (SessionSettings(100), 3, 500, 0),
+        (SessionSettings(100), 4, 100, 0),
+        (None, 4, 500, 0),
+    ],
     ids=["all sessions", "more sessions wait", "one is free", "brief", "no sessions"],
 )
 @virtual_time
 async def test_a_stall_of_all_sessions_is_logged_once(caplog, error, line, count, seconds, expected):
-    queue = Queue(limits(slots=4), failing(error, lambda n: now() < seconds, line=line))
+    queue = Queue(limits(slots=4), failing(error, lambda n: now() < seconds, sessions=line))
     for n in range(count):
         queue.send(at=7 * n)
     await queue.run()
@@ -74,7 +80,7 @@ async def test_slow_sessions_beside_a_failing_one_are_no_stall(caplog):
             raise transient()
         await asyncio.sleep(1000)
 
-    queue = Queue(limits(slots=4), consumer_of(handler, line=Line(100)))
+    queue = Queue(limits(slots=4), consumer_of(handler, sessions=SessionSettings(100)))
     queue.send(4)
     await queue.run()
     assert lines(caplog) == []
@@ -86,5 +92,5 @@ async def test_batches_that_never_return_are_forgotten(monkeypatch):
     consumer = failing(RuntimeError, lambda n: True, stream=True, partition=lambda event: "one")
     for n in range(5):
         with pytest.raises(RuntimeError):
-            await consumer.consume_all([delivery(raw=b'{"n": 0}', message_id=str(n))], patience=0)
+            await consumer.consume_all([delivery(raw=b'{"n": 0}', message_id=str(n))], retry_budget=0)
     assert len(consumer._retries._stalls._failing) == 3

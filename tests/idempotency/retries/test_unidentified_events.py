@@ -298,7 +298,7 @@ async def test_other_functions_run_after_each_slow_failure(seconds_per_failure, 
 
     other = asyncio.create_task(other_function())
     with pytest.raises(TransientFailure):
-        await registry.consumer().consume_all(batch_of(20), patience=0)
+        await registry.consumer().consume_all(batch_of(20), retry_budget=0)
     other.cancel()
 
     assert now() == pytest.approx(20 * pause)

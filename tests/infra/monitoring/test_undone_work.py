@@ -9,9 +9,9 @@ import azure.functions as func
 import pytest
 
 from shared.app import Adapters, IdempotentApp, Runtime
+from shared.app.declarations.discovery import connect_once
 from shared.app.function_builders import builders_of, function_of
 from shared.app.once.runner import RUNNER
-from shared.app.wiring.discovery import connect_once
 from shared.app.wiring.triggers import functions_for
 from shared.idempotency import Refused, TransientFailure
 from shared.operations.project.deployment import deployment_section

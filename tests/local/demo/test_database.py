@@ -2,7 +2,7 @@ from azure.cosmos import PartitionKey
 
 from local.cosmos import Cosmos
 from local.demo.database import read_documents
-from shared.idempotency.supervision.attempt_records import AttemptRecords
+from shared.idempotency.handlers.attempt_records import AttemptRecords
 from shared.stores.cosmos import CosmosStore
 from shared.stores.cosmos_account import Account, open_client
 

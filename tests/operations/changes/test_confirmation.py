@@ -16,12 +16,12 @@ from azure.servicebus import ServiceBusMessage
 from shared.idempotency import Create, Replace
 from shared.operations.audit.trail import find_actions
 from shared.operations.stuck_work import outbox
-from shared.transports.timers.record import Record
+from shared.timers.record import Record
 from tests.console.backlog import APP, app, wash
 from tests.console.test_console_coverage import parameters_by_command
 from tests.operations.environment.test_exported_connections import clean_shell  # noqa: F401
-from tests.operations.failed_messages.test_poison_queues import POISON, shop  # noqa: F401
-from tests.operations.failed_messages.test_reopened_events import post
+from tests.operations.failed_messages.once.test_poison_queues import POISON, shop  # noqa: F401
+from tests.operations.failed_messages.sources.test_reopened_events import post
 from tests.operations.stuck_work.test_relist import CLAIMS
 from tests.operations.test_lost_connections import result_of
 from tests.operations.test_what_was_shown import ask, asking  # noqa: F401

@@ -3,8 +3,8 @@
 from datetime import UTC, datetime, timedelta
 
 from shared.idempotency import Delivery, Unsent
+from shared.idempotency.handlers.attempt_records import AttemptRecords
 from shared.idempotency.retries.failure_records import first_failure
-from shared.idempotency.supervision.attempt_records import AttemptRecords
 from tests.support.hotel import booking
 
 

@@ -206,12 +206,12 @@ class Incident:
 
         assert not self._has_waited, "`status` lists the incident for too long."
         self._has_waited = True
-        await trigger.go_on(trigger.patience)
+        await trigger.go_on(trigger.retry_budget)
 
     async def _abandon(self):
         trigger = self._trigger
         trigger.fix()
-        await trigger.go_on(trigger.patience)
+        await trigger.go_on(trigger.retry_budget)
 
         groups = await self._look()
         if trigger.charges[BAD] or trigger.ending == "in-doubt":

@@ -30,7 +30,7 @@ from shared.app import Adapters, Runtime, declarations_of
 from shared.app.function_builders import function_of
 from shared.app.once.runner import RUNNER
 from shared.app.wiring.triggers import functions_for
-from shared.idempotency.threads.handler_thread import HandlerThread
+from shared.idempotency.handler_thread import HandlerThread
 from shared.operations.audit import trail
 from shared.operations.status import backlog
 from shared.parking.storage_account import API_VERSION

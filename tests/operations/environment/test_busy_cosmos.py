@@ -17,7 +17,7 @@ from aiohttp import web
 from local.cosmos.faults import Fault, When
 from shared.app import Runtime, Service
 from shared.cli.group import COMMANDS
-from shared.cli.invocation import ExitCode
+from shared.cli.terminal.invocation import ExitCode
 from shared.console.pending_operations import OPERATIONS
 from shared.idempotency import Create, Doubtful, TransientFailure
 from shared.operations.doctor import database as database_checks

@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 
 from local.cosmos.service import Cosmos
-from shared.cli.invocation import Invocation
-from shared.cli.output import Output
+from shared.cli.terminal.invocation import Invocation
+from shared.cli.terminal.output import Output
 from shared.operations.audit.trail import Audit, find_actions
 from shared.operations.environment.services import Services
 from shared.operations.environment.target import DEV_SETTINGS, Target, connections_in, find_target

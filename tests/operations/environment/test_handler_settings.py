@@ -8,17 +8,17 @@ from unittest.mock import AsyncMock
 import pytest
 
 from shared.app import Setting, SettingsError
-from shared.app.configuration.settings import CosmosSettings
-from shared.cli.invocation import Invocation
-from shared.cli.output import Output
+from shared.app.settings.connections import CosmosSettings
+from shared.cli.terminal.invocation import Invocation
+from shared.cli.terminal.output import Output
 from shared.idempotency import SystemClock
 from shared.operations.audit.trail import Audit, find_actions
 from shared.operations.environment.services import Services
 from shared.operations.environment.target import find_target
 from shared.operations.errors import InvalidRequest
 from shared.operations.failed_messages.model import Selection
-from shared.operations.failed_messages.parked import ParkedEvents
-from shared.operations.failed_messages.resubmission import Resubmission
+from shared.operations.failed_messages.repair.resubmission import Resubmission
+from shared.operations.failed_messages.sources.parked import ParkedEvents
 from tests.support.hotel import booking
 from tests.support.replay_entries import dated
 from tests.support.terminal import WHY, run
@@ -78,7 +78,7 @@ UNKNOWN_CURRENCY = [{"Fee": "3"}, DEPLOYED | {"Currency": REFERENCES[0]}]
 
 @pytest.mark.parametrize("settings", UNKNOWN_CURRENCY)
 async def test_a_declared_setting_stops_only_a_handler_that_reads_it(hotel, deploy, command, settings, monkeypatch):
-    monkeypatch.setattr("shared.operations.failed_messages.redelivery.RETRY_BUDGET", 0)
+    monkeypatch.setattr("shared.operations.failed_messages.copies.redelivery.RETRY_BUDGET", 0)
     monkeypatch.setenv("Currency", "shell")
     deploy(settings)
     ran = await run(*command)

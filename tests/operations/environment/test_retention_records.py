@@ -10,9 +10,9 @@ from shared.idempotency import Delivery
 from shared.operations.environment.services import Services
 from shared.operations.environment.target import Target
 from shared.operations.errors import InvalidRequest
+from shared.operations.failed_messages.copies.prediction import Advice, predict
 from shared.operations.failed_messages.model import FailedMessage
 from shared.operations.failed_messages.once.dead_letters import refusal_if_expired
-from shared.operations.failed_messages.prediction import Advice, predict
 from shared.operations.project.topology_file import plan_update
 from shared.operations.replay.files import files_at
 from shared.operations.replay.journal import Journal

@@ -9,9 +9,9 @@ from azure.servicebus import ServiceBusMessage
 from pydantic import BaseModel
 
 from shared.app import Adapters, IdempotentApp, Runtime
-from shared.cli.invocation import Invocation
-from shared.cli.output import Output
-from shared.cli.send_results import show_results
+from shared.cli.subcommands.send_results import show_results
+from shared.cli.terminal.invocation import Invocation
+from shared.cli.terminal.output import Output
 from shared.console.forms import edit_of
 from shared.idempotency import (
     ApplicationProperty,

@@ -8,7 +8,7 @@ import pytest
 from azure.servicebus import ServiceBusMessage
 
 from shared.idempotency import Create, Delete, Delivery, Refused
-from shared.idempotency.effects.declaration import unaccounted
+from shared.idempotency.config.effects import unaccounted
 from shared.idempotency.errors import TooOldToCompare
 from shared.idempotency.ordering.versions import FAR_FUTURE, TOO_OLD
 from shared.operations.errors import Gaps
@@ -37,7 +37,7 @@ def address(street, *, days):
 
 def working(hotel, queue):
     """Settle the queue's messages until it is empty."""
-    has_sessions = hotel.services.consumers[queue].consumer.line
+    has_sessions = hotel.services.consumers[queue].consumer.sessions
     return hotel_sessions.working(hotel, queue, sessions=[SESSION_ID if has_sessions else None])
 
 

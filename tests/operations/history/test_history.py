@@ -10,8 +10,8 @@ import pytest
 from azure.servicebus import ServiceBusMessage
 
 from shared.idempotency import Create, Effect, Refused, Replace
-from shared.idempotency.descriptions.old_texts import old_rejection
-from shared.idempotency.effects.declaration import other_request
+from shared.idempotency.config.effects import other_request
+from shared.idempotency.diagnostics.old_texts import old_rejection
 from shared.idempotency.outbox.stored_messages import Unsent
 from shared.operations.failed_messages.causes import cause_of
 from shared.operations.history.timeline import Event, in_causal_order

@@ -5,7 +5,7 @@ from unittest.mock import patch
 
 import pytest
 
-from tests.operations.failed_messages.test_once_commands import shop, stop  # noqa: F401
+from tests.operations.failed_messages.once.test_once_commands import shop, stop  # noqa: F401
 from tests.support.terminal import WHY
 
 

@@ -6,7 +6,7 @@ from datetime import timedelta
 import azure.functions as func
 
 from shared.app import IdempotentApp, Topology
-from shared.app.infrastructure.rules import NO_SUBJECT
+from shared.app.topology.rules import NO_SUBJECT
 from shared.idempotency import Delivery, OutboxMessage, UnitOfWork, Versions
 
 OPENED = {"correlationFilter": {"label": "Opened"}}

@@ -16,8 +16,8 @@ from azure.functions.servicebus import ServiceBusMessageInConverter
 
 from local.event_hubs import EventHubs
 from local.host.listeners import event_hubs_encoding, sdk_messages, service_bus_encoding
-from shared.app.infrastructure.rules import CorrelationFilter, Rule, RuleAction
-from shared.app.infrastructure.topology import Subscription
+from shared.app.topology.model import Subscription
+from shared.app.topology.rules import CorrelationFilter, Rule, RuleAction
 from shared.idempotency import Delete, Processed, Upsert
 from shared.operations.replay import outbox_export
 from shared.operations.replay.outbox_entries import is_selected

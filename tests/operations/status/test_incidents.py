@@ -22,9 +22,9 @@ from shared.idempotency import Busy, Delivery, DeliveryEnded, Rejected, Transien
 from shared.operations.environment.services import Services
 from shared.operations.environment.target import Target
 from shared.operations.status import backlog, problems
+from shared.timers.due import catch_up
+from shared.timers.firing import OccurrenceRejected
 from shared.transports.resubmission import as_first_sent
-from shared.transports.timers.due import catch_up
-from shared.transports.timers.firing import OccurrenceRejected
 from tests.operations.incident_app import app, causes, fees_charged, guide
 from tests.operations.status.test_live import World
 from tests.support.console import console_for
@@ -84,7 +84,7 @@ class Incident:
             source="orders", message_id=message.message_id, body=body, attempt=attempt, properties=properties
         )
         try:
-            outcome = await self._consumer.consume(as_first_sent(delivery), patience=0)
+            outcome = await self._consumer.consume(as_first_sent(delivery), retry_budget=0)
         except (TransientFailure, KeyError):
             return await receiver.abandon_message(message)
         if isinstance(outcome, Busy):

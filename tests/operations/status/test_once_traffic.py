@@ -6,7 +6,7 @@ import pytest
 
 from shared.operations.errors import Gaps
 from shared.operations.status.traffic import traffic
-from tests.operations.failed_messages.test_once_key_states import APP, Sales, _new_world, world  # noqa: F401
+from tests.operations.failed_messages.once.test_once_key_states import APP, Sales, _new_world, world  # noqa: F401
 
 
 @pytest.fixture

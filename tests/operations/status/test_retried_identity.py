@@ -34,7 +34,7 @@ async def fail_after_charging(hotel, number):
     consumer = replace(consumer, holding=Holding(), hook=events.append)
     delivery = Delivery(source="bookings", message_id=f"broker-{number}", body=booking("7", number=number))
     with pytest.raises(KeyError):
-        await consumer.consume(delivery, patience=0)
+        await consumer.consume(delivery, retry_budget=0)
     return events
 
 

@@ -17,7 +17,7 @@ async def test_an_early_version_is_listed_with_the_smallest_and_largest_limit(wo
     consumer = consumers["queue"].consumer
     strict = changed_consumer(consumer, versions=Versions(lambda _: 2, entity=lambda _: "stay", strict=True))
     with pytest.raises(TransientFailure) as early:
-        await strict.consume(delivery("m"), patience=0)
+        await strict.consume(delivery("m"), retry_budget=0)
     await world.send("queue")
     await world.fail("queue", error=early.value)
 

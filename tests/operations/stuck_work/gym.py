@@ -8,7 +8,7 @@ from datetime import timedelta
 from shared.app import IdempotentApp
 from shared.idempotency import Create, Done, Effect, NotPerformed, Occurrence, Refused, UnitOfWork
 from shared.operations.stuck_work import timers
-from shared.transports.timers.record import Record
+from shared.timers.record import Record
 from tests.support.terminal import choices, with_reason
 
 from ..endings.stage import staged

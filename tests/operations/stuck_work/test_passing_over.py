@@ -12,8 +12,8 @@ from azure.servicebus import ServiceBusMessage
 
 from shared.app import IdempotentApp, Topology
 from shared.idempotency import Create, DeliveryEnded, Refused, SystemClock, UnitOfWork
+from shared.idempotency.config.routing import Routing
 from shared.idempotency.ordering.missing import RESUBMITTED_TO
-from shared.idempotency.routing import Routing
 from shared.telemetry.ends import end_in
 from shared.transports.service_bus import consume
 from tests.support.examples import service_bus_message

@@ -8,7 +8,7 @@ import pytest
 from azure.servicebus import ServiceBusMessage
 from azure.servicebus.aio import ServiceBusReceiver
 
-from shared.operations.failed_messages import dead_letters
+from shared.operations.failed_messages.sources import dead_letters
 from shared.operations.message_ids import NamedMessages
 from shared.operations.stuck_work.sessions import blocked
 from tests.support.hotel import booking

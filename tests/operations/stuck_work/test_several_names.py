@@ -15,7 +15,7 @@ from shared.operations.changes.driver import Attempt
 from shared.operations.changes.items import ChangeItems, resolving
 from shared.operations.environment.cosmos_queries import CosmosQueries
 from shared.operations.errors import InvalidRequest, Misconfigured
-from shared.operations.failed_messages import dead_letters
+from shared.operations.failed_messages.sources import dead_letters
 from shared.operations.risks import Risks
 from shared.operations.stuck_work import effects, outbox
 from shared.operations.stuck_work.sessions import repair as session_repair
@@ -68,7 +68,9 @@ async def test_after_an_interruption_the_second_run_changes_the_others(
 ):
     words = (*command, *await arrange(hotel), *after_names, *WHY)
     with monkeypatch.context() as interrupting:
-        interrupting.setattr("shared.cli.pending.subject", Mock(side_effect=["The first", KeyboardInterrupt]))
+        interrupting.setattr(
+            "shared.cli.subcommands.pending.subject", Mock(side_effect=["The first", KeyboardInterrupt])
+        )
         assert (await hotel.cli(*words)).code == 3
     assert len(await changes(hotel, command[1])) == 2
 

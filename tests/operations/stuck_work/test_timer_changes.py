@@ -10,7 +10,7 @@ from azure.cosmos.partition_key import NonePartitionKeyValue
 from shared.idempotency import TransientFailure
 from shared.operations.audit.trail import Audit, Subject, find_actions
 from shared.operations.stuck_work import timers
-from shared.transports.timers.record import MAX_CAUSE, Step
+from shared.timers.record import MAX_CAUSE, Step
 from tests.support.console import console_for
 from tests.support.terminal import WHY
 

@@ -5,7 +5,7 @@ from functools import partial
 import pytest
 
 from shared.operations.stuck_work import timers
-from shared.transports.timers.record import State
+from shared.timers.record import State
 from tests.support.console import console_for
 from tests.support.terminal import WHY, choices
 

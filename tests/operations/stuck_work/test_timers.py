@@ -9,7 +9,7 @@ from itertools import count
 
 import pytest
 
-from shared.cli import operating
+from shared.cli.terminal import operating
 from shared.idempotency import (
     CommitConflict,
     TransientFailure,
@@ -20,7 +20,7 @@ from shared.operations.risks import Risks
 from shared.operations.stuck_work import effects, timers
 from shared.operations.stuck_work.timer_changes import change
 from shared.operations.stuck_work.timer_plans import Request, TimerChange
-from shared.transports.timers.progress import Progress
+from shared.timers.progress import Progress
 from tests.support.console import console_for
 from tests.support.terminal import WHY, choices, run
 

@@ -8,7 +8,7 @@ import pytest
 from pydantic import TypeAdapter
 
 import function_app
-from shared.app.infrastructure.topology import Topology
+from shared.app.topology.model import Topology
 from shared.transports import service_bus
 from tests.infra.tree import ROOT, at, files, text, topology
 
@@ -202,7 +202,7 @@ def test_lock_renewal_outlasts_the_retry_budget():
     """
     renewal = DURATION.validate_python(HOST["serviceBus"]["maxAutoLockRenewalDuration"])
     assert renewal.total_seconds() == service_bus.LOCK_RENEWAL
-    assert service_bus.PATIENCE < service_bus.LOCK_RENEWAL
+    assert service_bus.RETRY_BUDGET < service_bus.LOCK_RENEWAL
     assert HOST["serviceBus"]["prefetchCount"] == 0
 
 

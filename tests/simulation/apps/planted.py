@@ -2,16 +2,15 @@
 
 from dataclasses import replace
 
-from shared.app.wiring.context import handler_scope
-from shared.app.wiring.reader import Reader
-from shared.idempotency.config import passed
-from shared.idempotency.markers.check import MarkerCheck, NoOutcome
-from shared.idempotency.markers.subjects import check_subject
+from shared.app.handles.context import handler_scope
+from shared.app.handles.reader import Reader
+from shared.idempotency.config.consumer_config import passed
+from shared.idempotency.handlers import crashes
 from shared.idempotency.processing import pipeline
+from shared.idempotency.processing.marker_check import MarkerCheck, NoOutcome, check_subject
 from shared.idempotency.processing.pipeline import Pipeline
 from shared.idempotency.retries import history
 from shared.idempotency.retries.history import History
-from shared.idempotency.supervision import crashes
 
 
 def _twins_share_their_tries(original, delivery):

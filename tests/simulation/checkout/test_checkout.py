@@ -7,9 +7,9 @@ from dataclasses import replace
 
 import pytest
 
-from shared.idempotency.identity import identified_message
-from shared.idempotency.identity.succession import Try
+from shared.idempotency.markers import identified_message
 from shared.idempotency.markers.marker import Marker
+from shared.idempotency.markers.succession import Try
 from shared.idempotency.markers.tries import Tries
 from tests.docs.pages import ROOT
 

@@ -3,9 +3,9 @@
 from dataclasses import replace
 
 from shared.idempotency import Claims, IdempotentConsumer, InboxMarker, Upsert
+from shared.idempotency.config.effects import idempotency_key
 from shared.idempotency.documents.staging import Documents
 from shared.idempotency.effects.claiming import Claiming
-from shared.idempotency.effects.declaration import idempotency_key
 from shared.idempotency.effects.scope import EffectScope
 from shared.idempotency.effects.steps import Steps
 from shared.idempotency.markers.claims import Claim

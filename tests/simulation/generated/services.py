@@ -5,7 +5,7 @@ from collections import Counter
 from functools import partial
 
 from shared.idempotency import CommitConflict, Done, Doubtful, NotPerformed, Refused, TransientFailure, Unsent
-from shared.idempotency.storage.store import Traits
+from shared.idempotency.database.store import Traits
 from shared.stores.memory import MemoryStore
 from tests.support.effect_bench import LoopClock
 

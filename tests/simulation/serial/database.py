@@ -4,7 +4,7 @@ import asyncio
 from dataclasses import replace
 
 from shared.idempotency import CommitConflict, Create, Doubtful, TransientFailure, Upsert
-from shared.idempotency.storage.store import AnyOf, SeparateReads, Traits
+from shared.idempotency.database.store import AnyOf, SeparateReads, Traits
 from shared.stores.memory import MemoryStore
 from tests.support.effect_bench import LoopClock
 

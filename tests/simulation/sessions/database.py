@@ -4,7 +4,7 @@ from collections import Counter, defaultdict
 from urllib.parse import unquote
 
 from shared.idempotency import CommitConflict, Doubtful, TransientFailure
-from shared.idempotency.storage.store import Traits
+from shared.idempotency.database.store import Traits
 from shared.operations.environment.cosmos_queries import Stored
 from shared.stores.late import LateStore
 from shared.stores.memory import MemoryStore

@@ -5,7 +5,7 @@ from dataclasses import replace
 from itertools import takewhile
 
 from shared.idempotency import Rejected, TransientFailure
-from shared.transports.cloud_events import deliveries_in
+from shared.transports.event_formats.cloud_events import deliveries_in
 
 from .database import Connection
 from .independence import MAY_BLOCK_PARTITION
@@ -26,7 +26,7 @@ async def replay(world, after):
 
     MAY_BLOCK_PARTITION.set(True)
     try:
-        outcomes = await world.app.consumer(Connection(world).store()).consume_all(entries, patience=600)
+        outcomes = await world.app.consumer(Connection(world).store()).consume_all(entries, retry_budget=600)
     except TransientFailure as failure:
         if not failure.missing_versions:
             raise

@@ -5,7 +5,7 @@ from itertools import product
 
 import pytest
 
-from shared.idempotency.config import ConsumerConfig
+from shared.idempotency.config.consumer_config import ConsumerConfig
 from shared.idempotency.markers.state_records import StateRecord
 from shared.idempotency.ordering import versions
 from shared.idempotency.retries.backoff import Backoff

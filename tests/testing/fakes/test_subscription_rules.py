@@ -7,7 +7,7 @@ import pytest
 
 from shared import BodyField, Ignored, Processed, Reason
 from shared.app import IdempotentApp, Topology
-from shared.app.infrastructure.rules import NO_SUBJECT
+from shared.app.topology.rules import NO_SUBJECT
 from shared.testing import Harness
 
 

@@ -9,7 +9,7 @@ import pytest
 from idempotent_consumers import Effect, OutboxMessage, Refused, TransientFailure
 from idempotent_consumers.testing import Request, verify
 
-from shared.app.wiring.context import handler_scope
+from shared.app.handles.context import handler_scope
 from shared.idempotency import Create
 from shared.idempotency.effects.steps import Steps
 

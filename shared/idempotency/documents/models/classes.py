@@ -8,8 +8,8 @@ from functools import cached_property, lru_cache
 from inspect import get_annotations
 from typing import Any, get_origin
 
-from ...storage.serialization import to_json
-from ...storage.store import Body
+from ...database.serialization import to_json
+from ...database.store import Body
 from .hints import parts_of, resolved_hint, tags_of
 
 type Config = Mapping[str, Any]

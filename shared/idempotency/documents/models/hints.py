@@ -5,7 +5,7 @@ from collections.abc import Iterable, Iterator
 from types import GenericAlias, NoneType, SimpleNamespace
 from typing import Any, Literal, TypeVar, get_args, get_origin, get_type_hints
 
-from ...storage.serialization import to_json
+from ...database.serialization import to_json
 
 _UNIONS = {"Union", "UnionType", "Optional"}
 _QUALIFIERS = {"Annotated", "Final", "Required", "NotRequired", "ReadOnly"}

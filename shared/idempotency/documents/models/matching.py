@@ -4,8 +4,8 @@ from collections import defaultdict
 from collections.abc import Hashable, Iterator
 from typing import Any
 
-from ...storage.serialization import SCALARS, to_json
-from ...storage.store import Body
+from ...database.serialization import SCALARS, to_json
+from ...database.store import Body
 from .readings import Reading, Slot
 
 type _Ignored = frozenset[Slot]

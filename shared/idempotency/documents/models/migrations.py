@@ -12,8 +12,8 @@ from collections.abc import Iterator
 from dataclasses import is_dataclass
 from typing import Any
 
-from ...storage.serialization import to_json
-from ...storage.store import Body
+from ...database.serialization import to_json
+from ...database.store import Body
 from .classes import ModelClass, describe, is_model_class, objects_in
 
 type _Path = tuple[str, ...]

@@ -17,8 +17,8 @@ from functools import cached_property
 from typing import Any, get_args, get_origin
 from uuid import UUID
 
-from ...storage.serialization import to_json
-from ...storage.store import Body
+from ...database.serialization import to_json
+from ...database.store import Body
 from .classes import Config, ModelClass, Value, config_of, describe, is_model_class, is_root, members_of, unwrapped
 from .hints import Unresolved, alternatives, classes_of, is_unresolved, with_arguments
 from .migrations import migrated

@@ -7,11 +7,11 @@ from ...commands import Action, Command, Options, saving_body
 from ...environment.services import Services
 from ...environment.sources import Source
 from ...errors import InvalidRequest, ServiceUnavailable
-from ...steps import CRASH_USES_DELIVERIES, IRREVERSIBLE, NO_LONGER_NEEDED, OTHER_READERS, Step
-from ..age import doubt_about_failed
+from ...next_steps import CRASH_USES_DELIVERIES, IRREVERSIBLE, NO_LONGER_NEEDED, OTHER_READERS, Step
 from ..causes import CONVERTS_BODY, advice_for_producer
+from ..copies.age import doubt_about_failed
+from ..copies.prediction import Advice, Prediction
 from ..model import FailedMessage
-from ..prediction import Advice, Prediction
 from . import keys as once_keys
 from .keys import KeyState
 from .outputs import freeing, repeats_outputs

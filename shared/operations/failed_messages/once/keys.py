@@ -21,12 +21,12 @@ from ...environment.cosmos_queries import Stored
 from ...environment.services import Services
 from ...environment.sources import once_sources
 from ...errors import Gaps, InvalidRequest, gather
+from ...next_steps import OTHER_READERS, Step
 from ...pending import Pending, changing
-from ...steps import OTHER_READERS, Step
-from ..age import KeyLifetime
 from ..causes import cause_of
+from ..copies.age import KeyLifetime
 from ..model import Selection
-from ..parked import ParkedEvents
+from ..sources.parked import ParkedEvents
 from .release import with_release
 
 IN_DOUBT = "in-doubt call"

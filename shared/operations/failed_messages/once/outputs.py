@@ -9,7 +9,7 @@ from contextlib import suppress
 from ...commands import Command, freeing_key
 from ...environment.services import Services
 from ...errors import InvalidRequest, ServiceUnavailable
-from ...steps import Step
+from ...next_steps import Step
 from .keys import marker_of
 
 _FREE = (

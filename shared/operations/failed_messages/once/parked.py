@@ -12,16 +12,17 @@ from ....app.once.messages import ID_PROPERTY, KEY_PROPERTY, SOURCE_PROPERTY
 from ....app.once.resubmitted import COPY_OF
 from ....app.once.triggers import is_binary, is_single_queue
 from ....idempotency import Delivery, Marker, Reason
-from ....idempotency.identity.origin import APP, SOURCE
+from ....idempotency.keys.once_origin import APP, SOURCE
 from ...commands import LIST_CALLS, Action, Command, Part, freeing_key
 from ...environment.services import Services
 from ...environment.sources import Kind, Source
+from ...next_steps import NO_LONGER_NEEDED, OTHER_READERS, OTHERS_GET_IT, Step
 from ...risks import RiskKind
-from ...steps import NO_LONGER_NEEDED, OTHER_READERS, OTHERS_GET_IT, Step
-from ..age import Doubt, doubt_about_failed
+from ..copies.age import Doubt, doubt_about_failed
+from ..copies.prediction import Advice, Prediction
 from ..model import FailedMessage, OpenMessage
-from ..prediction import Advice, Prediction
-from . import keys, queues
+from ..sources import once_queues
+from . import keys
 
 _SEND_BODY = Step(
     "It cannot be resubmitted, because it did not come from a queue. If it is still needed, save its body. Then do "
@@ -92,16 +93,16 @@ def as_produced(services: Services, source: Source, message: OpenMessage) -> Ope
     """Return the message as its producer has sent it. It has no id if that is unknown, or only a placeholder."""
     parked = message.delivery
     delivery = replace(
-        queues.without_replaced_fields(source, parked),
+        once_queues.without_replaced_fields(source, parked),
         message_id=str(parked.properties.get(ID_PROPERTY, parked.message_id or "")),
         properties={name: value for name, value in parked.properties.items() if name not in _ADDED_PROPERTIES},
     )
-    addresses = queues.addresses_of(parked)
+    addresses = once_queues.addresses_of(parked)
 
     key = message.failed.key
     if not (key and ID_PROPERTY in parked.properties):
-        with_id = queues.read(services, source, delivery, **addresses).key
-        with_other_id = queues.read(services, source, replace(delivery, message_id=str(uuid4())), **addresses).key
+        with_id = once_queues.read(services, source, delivery, **addresses).key
+        with_other_id = once_queues.read(services, source, replace(delivery, message_id=str(uuid4())), **addresses).key
 
         # Up to version 0.11.0, a row with a key stored only the key's text, which may or may not be the message id.
         has_id = with_id == key != with_other_id if key else with_id or not with_other_id

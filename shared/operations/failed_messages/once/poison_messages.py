@@ -17,12 +17,12 @@ from ...environment.services import Services
 from ...environment.sources import connected
 from ...environment.storage_queues import expiry_of, peek_storage_queue
 from ...errors import Gaps, InvalidRequest, ServiceUnavailable
+from ...next_steps import Step, or_accepting
 from ...risks import Risk
-from ...steps import Step, or_accepting
 from ...text import counted, moment, with_arguments
 from ...times import EARLIEST
 from ..model import FailedMessage, NotFound, OpenMessage, Selection
-from . import queues
+from ..sources import once_queues
 from .dead_letters import KeyStates, discarding, step_for_queue
 from .planner import risks_of_new_id
 from .poison_queues import PoisonQueue, by_name
@@ -51,7 +51,7 @@ class PoisonMessages:
         self.queue = queue
         self.count = 0
         """The number of all messages at the last peek, including hidden ones."""
-        self._uses_base64 = queues.uses_base64(services, queue.source)
+        self._uses_base64 = once_queues.uses_base64(services, queue.source)
         self._peeked: dict[str, Poisoned] = {}
 
     async def length(self) -> int:
@@ -96,14 +96,14 @@ class PoisonMessages:
         text = message.content or ""
         decoded = _decoded(text) if self._uses_base64 else text.encode()
         body = text.encode() if decoded is None else decoded
-        key = None if decoded is None else queues.lasting_key(self.services, self.queue.source, body)
+        key = None if decoded is None else once_queues.lasting_key(self.services, self.queue.source, body)
         source, expiry = self.queue.source.entity, expiry_of(message)
         failed = FailedMessage(
             name=f"{self.queue.name}:{message.id}",
             consumer=self.queue.name,
             source=source,
             reason=Reason.MALFORMED if decoded is None else Reason.FAILED,
-            description=queues.NOT_BASE64 if decoded is None else _FAILED,
+            description=once_queues.NOT_BASE64 if decoded is None else _FAILED,
             message_id=key.text if key else None,
             since=message.inserted_on or EARLIEST,
             body_bytes=len(body),
@@ -134,7 +134,7 @@ class PoisonMessages:
 
         failed = message.failed
         source = self.queue.source
-        if unbound := queues.why_unbound(source, message):
+        if unbound := once_queues.why_unbound(source, message):
             _, advice = unbound
             editing = Command(Action.RESUBMIT, (failed.name,), self.command, edits=(Part.BODY,))
             return Step(advice, editing, discarding(failed), preparation=saving_body(self.command, failed.name))
@@ -147,7 +147,7 @@ class PoisonMessages:
         """Return the risks of the first message that can be resubmitted, but may then get another key."""
         source = self.queue.source
         for message in messages:
-            if not (message.failed.key or queues.why_unbound(source, message)):
+            if not (message.failed.key or once_queues.why_unbound(source, message)):
                 return risks_of_new_id(self.services, source, message.delivery.body)
         return ()
 

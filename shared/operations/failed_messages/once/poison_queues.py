@@ -8,7 +8,7 @@ from contextlib import suppress
 from dataclasses import dataclass, replace
 
 from ....app import SettingsError
-from ....app.configuration.names import resolve
+from ....app.declarations.setting_names import resolve
 from ....app.function_builders import builders_of, function_of
 from ....app.once.triggers import bindings_of
 from ....host_rules.app_settings import connection_name, connection_settings
@@ -16,10 +16,10 @@ from ...commands import DOCTOR, Action, Command, Filters
 from ...environment.services import Services
 from ...environment.sources import Kind, Source, once_sources
 from ...errors import InvalidRequest
+from ...next_steps import Step, or_accepting
 from ...risks import Risk
-from ...steps import Step, or_accepting
 from ..model import Selection
-from . import queues as once_queues
+from ..sources import once_queues
 from .outputs import finding_keys, repeats_outputs
 
 _SUFFIX = "-poison"

@@ -10,11 +10,11 @@ from datetime import UTC, datetime
 from operator import attrgetter
 
 from ....idempotency import Claims
-from ....idempotency.descriptions.description import Code, code_of
+from ....idempotency.diagnostics.description import Code, code_of
 from ...commands import Action, Command
 from ...groups import group_by
+from ...next_steps import Step
 from ...pending import Pending
-from ...steps import Step
 
 _RELEASE = (
     "If no work was done by the {count:,} calls that a crash or deployment has ended, free their keys. "

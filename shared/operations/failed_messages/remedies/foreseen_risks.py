@@ -11,11 +11,11 @@ from dataclasses import replace
 from ...commands import Action
 from ...environment.services import Services
 from ...errors import InvalidRequest, ServiceUnavailable
+from ...next_steps import Step, or_accepting
 from ...risks import Risk
-from ...steps import Step, or_accepting
 from ..grouping import step_key
 from ..model import FailedMessage, FailedMessages
-from ..resubmission import Resubmission
+from ..repair.resubmission import Resubmission
 
 
 async def with_foreseen_risks(

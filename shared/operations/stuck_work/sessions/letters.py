@@ -8,25 +8,25 @@ from itertools import batched
 
 from ....app import Service
 from ....idempotency import Reason
+from ....idempotency.database.store import MAX_DOCUMENTS_PER_READ
 from ....idempotency.ordering.backlog import Address
 from ....idempotency.ordering.missing import Entry
 from ....idempotency.ordering.session_documents import list_of
-from ....idempotency.storage.store import MAX_DOCUMENTS_PER_READ
 from ...audit.trail import RESUBMITTED, Audit
 from ...environment.services import Services
 from ...errors import Gaps, gather
-from ...failed_messages.dead_letters import DeadLetters, Feed
-from ...failed_messages.discard import Discard
-from ...failed_messages.dropped_copies import KEPT, VersionsNote
+from ...failed_messages.copies.dropped_copies import KEPT, VersionsNote
+from ...failed_messages.copies.prediction import Advice, Prediction, predict
+from ...failed_messages.copies.redelivery import Copy, Redelivery
+from ...failed_messages.copies.session_order import SessionOrder
 from ...failed_messages.identification import deliveries_of, is_ignored, may_be_strict
-from ...failed_messages.lock_errors import NotOpened
 from ...failed_messages.model import FailedMessage, OpenMessage
-from ...failed_messages.open_calls import open_calls
-from ...failed_messages.prediction import Advice, Prediction, predict
-from ...failed_messages.redelivery import Copy, Redelivery
-from ...failed_messages.resubmission import Resubmission
-from ...failed_messages.results import Result, remarks_on
-from ...failed_messages.session_order import SessionOrder
+from ...failed_messages.repair.discard import Discard
+from ...failed_messages.repair.open_calls import open_calls
+from ...failed_messages.repair.resubmission import Resubmission
+from ...failed_messages.repair.results import Result, remarks_on
+from ...failed_messages.sources.dead_letters import DeadLetters, Feed
+from ...failed_messages.sources.lock_errors import NotOpened
 from ...groups import group_by
 from ...risks import Risk, Risks, described
 from ...text import first_names

@@ -3,9 +3,9 @@
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 
+from ....idempotency.database.store import Body
 from ....idempotency.ordering.backlog import AWAITED, Address
 from ....idempotency.ordering.missing import Entry
-from ....idempotency.storage.store import Body
 from ...pending import Pending
 from ...shown import version_of
 

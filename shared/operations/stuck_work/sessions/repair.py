@@ -13,26 +13,26 @@ from dataclasses import dataclass, field, replace
 
 from ....app import Declared, Service
 from ....idempotency import Clock, Reason, Rejection
+from ....idempotency.database.store import read_latest
 from ....idempotency.ordering.backlog import AWAITED, Address, entries_of, length_of
 from ....idempotency.ordering.missing import Entry, label_of
-from ....idempotency.storage.store import read_latest
 from ...audit.trail import Audit
 from ...commands import Action
 from ...environment.renames import caveat_for
 from ...environment.services import Services
 from ...errors import Gaps, InvalidRequest, ServiceUnavailable
-from ...failed_messages.dead_letters import DeadLetters
+from ...failed_messages.copies.other_readers import note_other_readers
+from ...failed_messages.copies.redelivery import redelivery_to
 from ...failed_messages.identification import may_be_strict
 from ...failed_messages.model import FailedMessage
-from ...failed_messages.other_readers import note_other_readers
-from ...failed_messages.redelivery import redelivery_to
 from ...failed_messages.remedies import next_step
+from ...failed_messages.sources.dead_letters import DeadLetters
+from ...next_steps import Step
 from ...pending import MAX_NAMES
 from ...risks import Risk, RiskKind, Risks, kinds_of, refusal_with_options
 from ...shown import Shown, require_as_shown
-from ...steps import Step
 from ...text import counted, first_names
-from . import blocked, steps
+from . import advice, blocked
 from .awaited_letters import MissingVersion, lists_of, one_to_send
 from .letters import Obstacle, SessionLetters
 from .model import BlockedSession
@@ -217,7 +217,7 @@ class Repair:
             if batch:
                 waiting = len(entries) - 1
                 problem = f"{batch.name} still holds the event that is given up." if waiting else ""
-                return Repaired(session.name, 0, waiting, problem, steps.removing_event(batch), given_up=self.without)
+                return Repaired(session.name, 0, waiting, problem, advice.removing_event(batch), given_up=self.without)
 
         awaited = entries if self.without is None else entries[1:]
         repair = _SessionRepair(self.services, session, awaited, letters)
@@ -314,7 +314,7 @@ class _SessionRepair:
             if is_stalled:
                 has_versions = may_be_strict(self._services.consumers[session.owner])
                 problem = f"That number has not fallen for {_MAX_STALL:g} seconds."
-                return self._result(waiting, problem, steps.stalled(session.full_name, has_versions=has_versions))
+                return self._result(waiting, problem, advice.stalled(session.full_name, has_versions=has_versions))
 
             await consumer.clock.sleep(_LAST_POLL if waiting < _AHEAD else _POLL)
 
@@ -325,12 +325,12 @@ class _SessionRepair:
         for address in sorted(own_lists - {self._address}, key=name_of):
             if await blocked.current_list(self._services, address):
                 name = name_of(address)
-                step = steps.repairing(name, "Repair that session first.")
+                step = advice.repairing(name, "Repair that session first.")
                 return self._result(waiting, f"The first belongs to {name}, which is still blocked.", step)
 
         if self._is_blocked_in_its_turn(first, copies):
             problem = f"The app keeps blocking {label_of(first)}, although it is the first."
-            return self._result(waiting, problem, steps.other_code_runs(self._session.full_name))
+            return self._result(waiting, problem, advice.other_code_runs(self._session.full_name))
         return None
 
     def _is_blocked_in_its_turn(self, first: Entry, copies: Sequence[FailedMessage]) -> bool:
@@ -365,7 +365,7 @@ class _SessionRepair:
 
         if obstacle.risks:
             problem = f"{letter.name} was skipped. {obstacle.refusal}"
-            step = steps.despite(
+            step = advice.despite(
                 name, self._session.first if isinstance(first, MissingVersion) else first, letter, obstacle.risks
             )
             return replace(self._result(waiting, problem, step), risks=kinds_of(obstacle.risks))
@@ -374,7 +374,7 @@ class _SessionRepair:
         if obstacle.refusal:
             problem = f"{letter.name} cannot be resubmitted as it is. {obstacle.refusal}"
         if obstacle.is_unreadable and not isinstance(first, MissingVersion):
-            step = steps.unreadable(name, first, letter)
+            step = advice.unreadable(name, first, letter)
         else:
             step = await self._step_for(letter, obstacle)
         return self._result(waiting, problem, replace(step, caveat=caveat_for(self._services, letter.successor)))
@@ -383,14 +383,14 @@ class _SessionRepair:
         name, first = self._session.full_name, obstacle.entry
         own_step = await next_step(self._services, self._letters.source, replace(letter, gap=None))
         if isinstance(first, MissingVersion):
-            return steps.for_missing_version(name, letter, own_step, needs_edit=bool(obstacle.refusal))
-        step = steps.with_letter(name, first, letter, own_step)
+            return advice.for_missing_version(name, letter, own_step, needs_edit=bool(obstacle.refusal))
+        step = advice.with_letter(name, first, letter, own_step)
 
         # Another repair would stop here again. The advice on a missing id or an unknown type says what to change.
         names_change = letter.reason in (Reason.NO_STABLE_KEY, Reason.MALFORMED)
         if obstacle.refusal and step.action is Action.REPAIR and not names_change:
-            step = steps.correcting(name, first, letter)
-        return steps.with_correction(self._session, first, letter, step)
+            step = advice.correcting(name, first, letter)
+        return advice.with_correction(self._session, first, letter, step)
 
     def _result(self, waiting: int = 0, problem: str = "", step: Step | None = None) -> Repaired:
         resubmitted = len(self._letters.sent) - self._sent_before

@@ -6,9 +6,9 @@ from dataclasses import dataclass, field, replace
 from ....app import Service
 from ....idempotency.ordering.backlog import Address, length_of
 from ...environment.services import Services
+from ...next_steps import Step
 from ...risks import RiskKind
-from ...steps import Step
-from . import blocked, steps
+from . import advice, blocked
 from .model import BlockedSession
 from .names import name_of
 
@@ -75,5 +75,5 @@ class Results:
 def _behind_partition(result: Repaired, partition: Address, waiting: int) -> Repaired:
     if not waiting:
         return result
-    step = result.next_step or steps.repairing(name_of(partition), "Repair the partition.")
+    step = result.next_step or advice.repairing(name_of(partition), "Repair the partition.")
     return replace(result, waiting=waiting, problem="Those block its whole partition.", next_step=step)

@@ -5,8 +5,8 @@ from dataclasses import make_dataclass
 
 from pydantic import create_model
 
+from shared.idempotency.database.serialization import to_json
 from shared.idempotency.documents.undeclared_fields import with_undeclared_fields
-from shared.idempotency.storage.serialization import to_json
 
 
 def merged(model, stored):

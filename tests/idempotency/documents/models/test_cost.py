@@ -8,8 +8,8 @@ from uuid import UUID, uuid4
 import pytest
 from pydantic import AfterValidator, BaseModel, Field, TypeAdapter, create_model, model_validator
 
+from shared.idempotency.database.serialization import to_json
 from shared.idempotency.documents.undeclared_fields import with_undeclared_fields
-from shared.idempotency.storage.serialization import to_json
 
 
 class Line(BaseModel):

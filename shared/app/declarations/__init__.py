@@ -1,0 +1,1 @@
+"""Records what an app has declared, and finds those records from an app object."""

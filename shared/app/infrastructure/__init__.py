@@ -1,1 +1,0 @@
-"""Models topology.json, which lists the app's queues, topics, event hubs and containers, and checks it."""

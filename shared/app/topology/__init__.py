@@ -1,0 +1,1 @@
+"""Models topology.json, which lists the app's queues, topics, event hubs and containers."""

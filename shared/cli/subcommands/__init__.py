@@ -1,0 +1,1 @@
+"""The subcommands and parts that do not have a command's name."""

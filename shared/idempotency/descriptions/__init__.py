@@ -1,1 +1,0 @@
-"""The descriptions of failures: the fields from which code decides, their stored form, and the texts of old records."""

@@ -1,1 +1,0 @@
-"""Runs synchronous (`def`) handlers in threads, so that they do not block the event loop."""

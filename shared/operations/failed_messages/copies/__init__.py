@@ -1,0 +1,1 @@
+"""Builds the copy of a failed message, and foresees what that copy will do."""

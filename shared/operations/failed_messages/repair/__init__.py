@@ -1,0 +1,1 @@
+"""Selects failed messages, and resubmits or discards them."""

@@ -1,0 +1,1 @@
+"""Reads, locks and removes failed messages where they are kept: dead letters and parked events."""
