@@ -1,0 +1,1 @@
+"""Creates the aiohttp sessions, which every HTTP client and async credential must use."""

@@ -13,7 +13,7 @@ pyproject.toml holds this order.
     database                    Read an app's documents, and write them to local services.
     audit, project              The audit trail, and a project's files.
     environment                 The target of a command, and the clients of its services.
-    message_ids, steps          The identifiers of a message, and the next step that is suggested to an operator.
+    message_ids, next_steps     The identifiers of a message, and the next step that is suggested to an operator.
     commands                    The command of such a step, as fields and as words.
     risks, shown                The harm that a change may do, and the state to which a confirmation applies.
     errors                      The errors that all tasks raise.

@@ -10,5 +10,5 @@ place. The record says what is left to run. As for any message, only a marker sa
 * `scheduled.py` runs what is due, under the lease of `lease.py`. It gets steps from `batches.py` for the list of
   `partitions.py`, starts them in `slots.py`, and runs each with `step_runner.py`.
 * `due.py` runs a timer that lists its own occurrences with `due=`.
-* `progress.py` reads and changes a record for operators and alerts.
+* `progress.py` reads a record for operators and alerts, and `changes.py` changes it for operators.
 """

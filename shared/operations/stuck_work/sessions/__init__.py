@@ -1,6 +1,6 @@
 """Finds and repairs the Service Bus sessions that a failed message has blocked.
 
-`blocked` reads and changes their lists, and `steps` has the advice. `repair` follows a session until it is open, and
+`blocked` reads and changes their lists, and `advice` has the steps. `repair` follows a session until it is open, and
 `letters` sends the copies for it.
 """
 
