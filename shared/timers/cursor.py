@@ -186,9 +186,12 @@ class Cursor(Stored):
 
     def _replace_from(self, timetable: Timetable, passed: datetime) -> None:
         """Follow a schedule of another kind after `passed`, and the present ones until then."""
+        first = timetable.after(passed)
+        self.since = min(self.since, first)  # The present schedule's first time may be yet to come.
         self.moved_from = None
+
         if self.next > passed:
-            self.next = timetable.after(passed)
+            self.next = first
             self.earlier = []
             return
 
