@@ -74,7 +74,7 @@ class Batches:
 
     async def choose(self, record: Record, under_way: Sequence[Step], has_time: Callable[[], bool]) -> Sequence[Step]:
         """Return the next batch, whose steps are in the record. Return none if no step can start now."""
-        if not has_time() or any(step.description.code is Code.CRASHED for step in under_way):
+        if any(step.description.code is Code.CRASHED for step in under_way):
             return ()
 
         cursor = cast(Cursor, record.head.cursor)

@@ -132,7 +132,7 @@ class Cursor(Stored):
 
     def is_before_start(self, due: datetime) -> bool:
         """Whether this time belongs to a period before the timer's first."""
-        return due < self.since and self.timetable.following(due) <= self.since
+        return self.timetable.following(due) <= self.since
 
     def start_at(self, due: datetime) -> None:
         """Make `due`, for which the timer has been fired, the next time, unless that would repeat or lose one."""
@@ -248,7 +248,7 @@ class Cursor(Stored):
     def _first_movable(self) -> datetime:
         """The present schedule's first time that has not begun, and that the host has not added before the start."""
         *_, present = self._stretches()
-        is_fixed = not self.earlier and (self.after is not None or self.next < self.since)
+        is_fixed = not self.earlier and self.after is not None
         return self.following(self.next) if is_fixed else max(present.first, self.since)
 
     @property

@@ -243,7 +243,7 @@ class Record:
         stored_pages = sorted({*self._page_etags, *written} - {*deleted})
 
         fields = {**_dumped(self.head), **self._page_fields(_HEAD), "pages": stored_pages}
-        if fields == self._saved and not (written or deleted):
+        if fields == self._saved and not written:
             return
 
         body = _body(self._id, fields)
