@@ -10,7 +10,7 @@ from shared.timers.changes import Behind, retry, skip, skip_steps, times_behind
 from shared.timers.record import Lease, State, Step
 from shared.timers.timetable import Timetable
 from tests.support.effect_bench import virtual_time
-from tests.support.gym import Gym, at, failing
+from tests.support.gym import Gym, at, failing, opened
 
 FEB, MAR, APR, MAY, JUN = (at(month, 1, 2) for month in range(2, 7))
 
@@ -127,6 +127,22 @@ async def test_nothing_waits_behind_a_rejected_step():
     assert (await gym.operate("skip", MAR)).behind == []
 
 
+@virtual_time
+async def test_a_time_behind_a_step_is_reported_once_although_its_partition_has_a_rejected_step_too():
+    progress = await (await gym_behind("bob")).progress()
+    progress.record.add(_rejected("bob", at(1, 1, 2)))
+
+    assert skip_steps(progress, MAR).behind == [Behind("bob", MAR, MAR, 1)]
+
+
+@virtual_time
+async def test_without_catch_up_a_timers_first_time_can_be_skipped():
+    progress = await (await opened(catch_up=False)).progress()
+
+    assert skip(progress, FEB, catch_up=False).first == FEB
+    assert progress.next == MAR
+
+
 @pytest.mark.parametrize(("until", "behind", "left"), [(MAR, [], [APR]), (APR, [Behind("bob", APR, APR, 1)], [])])
 @virtual_time
 async def test_without_catch_up_only_the_latest_time_waits(until, behind, left):
@@ -159,6 +175,7 @@ async def test_single_times_are_skipped_in_any_order_and_all_others_run(skipped)
 
     for due in skipped:
         change = await gym.operate("skip_steps", due, "bob")
+        assert change
         assert [*(step.due for step in change.steps), *(behind.first for behind in change.behind)] == [due]
         assert not await gym.operate("skip_steps", due, "bob")
     await gym.fire(MAY)
@@ -294,6 +311,14 @@ async def test_a_skip_says_whether_a_step_is_running(skipping):
     assert seen == [False, True]
 
 
+@virtual_time
+async def test_the_lease_of_release_0_15_vouches_for_no_step_that_waits_for_its_retry():
+    progress = await (await gym_behind("bob")).progress()
+    progress.record.head.lease = Lease(id="run", started=APR, until=MAY)
+
+    assert not skip(progress, FEB).is_running
+
+
 @pytest.mark.parametrize("lease_ends", [MAR, JUN])
 @virtual_time
 async def test_a_skip_dismisses_an_earlier_crash_of_due_and_keeps_a_live_lease(lease_ends):
@@ -369,6 +394,28 @@ async def test_a_firing_for_a_time_before_the_start_waits_for_no_step_that_does_
 
 
 @virtual_time
+async def test_a_failing_time_before_the_start_holds_up_no_later_one():
+    gym = await gym_since_april(failing(KeyError, "bob", times=[MAR]))
+    await gym.fire(MAR, past_due=True)
+
+    await gym.fire(JUN)
+
+    assert await gym.billed("bob") == [MAY, JUN]
+
+
+@virtual_time
+async def test_a_repeated_firing_does_not_run_a_rejected_step():
+    gym = Gym(for_each=None)
+    gym.before_charge = failing(Refused, "")
+    await gym.fire(FEB)
+    gym.before_charge = failing(Refused)
+
+    await gym.fire(FEB, past_due=True)
+
+    assert (await gym.billed(), await gym.problems()) == ([], [("", FEB, State.REJECTED)])
+
+
+@virtual_time
 async def test_a_repeated_firing_does_not_overtake_an_unfinished_step():
     gym = Gym(for_each=None)
     gym.before_charge = failing(KeyError, "", times=[FEB])
@@ -400,6 +447,49 @@ async def test_without_catch_up_a_newer_time_replaces_a_rejected_step():
 
     await gym.fire(MAR)
     assert await gym.problems() == []
+
+
+@virtual_time
+async def test_without_catch_up_a_newer_time_does_not_replace_a_rejected_step_that_has_since_made_a_call():
+    gym = await opened("ann", catch_up=False)
+    gym.before_charge = failing(Refused, "ann")
+    await gym.fire(FEB)
+
+    gym.before_charge = failing(Refused)
+    gym.after_charge = failing(KeyError, "ann", times=[FEB])
+    await gym.operate("retry")
+    await gym.resume()
+
+    await gym.fire(MAR)
+
+    assert await gym.problems() == [("ann", FEB, State.FAILING)]
+
+
+@virtual_time
+async def test_a_retry_on_request_runs_after_the_new_times():
+    gym = await opened("ann")
+    gym.before_charge = failing(Refused, "ann")
+    await gym.fire(FEB)
+    gym.before_charge = failing(Refused)
+
+    await gym.operate("retry")
+    await gym.fire(MAR)
+
+    assert await gym.billed("ann") == [MAR, FEB]
+
+
+@virtual_time
+async def test_the_times_that_a_skip_releases_during_a_run_follow_the_new_times():
+    gym = await gym_behind("bob", retention=timedelta(days=200))
+
+    async def skip_meanwhile(occurrence):
+        if (occurrence.step, occurrence.due) == ("ann", MAY):
+            await gym.operate("skip_steps", FEB)
+
+    gym.before_charge = skip_meanwhile
+    await gym.fire(MAY, past_due=True, now=JUN)
+
+    assert gym.runs[-5:] == [("cy", JUN), ("bob", MAR), ("bob", APR), ("bob", MAY), ("bob", JUN)]
 
 
 @virtual_time

@@ -181,6 +181,19 @@ async def test_a_firing_adds_one_read_and_two_writes_of_the_record():
     assert gym.requests == {"read": 1 + 1, "commit": 1 + 2}  # The handler reads one document.
 
 
+@pytest.mark.parametrize("catch_up", [False, True])
+@virtual_time
+async def test_a_repeated_firing_for_the_latest_time_is_left_to_its_marker(catch_up):
+    gym = await opened(**POLL | {"catch_up": catch_up})
+    await gym.fire(FEB)
+    gym.requests.clear()
+
+    await gym.fire(FEB, past_due=True)
+
+    assert gym.requests["read"] == 2  # The record, and the marker.
+    assert gym.runs == [("", FEB)]
+
+
 @pytest.mark.parametrize(("catch_up", "marker_reads"), [(False, 1), (True, 0)])
 @virtual_time
 async def test_only_a_poll_looks_up_the_time_that_creates_its_record(catch_up, marker_reads):

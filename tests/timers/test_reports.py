@@ -44,6 +44,20 @@ async def test_a_tried_step_and_the_times_behind_it_are_listed_when_its_member_i
     assert (await gym.billed("ann"), await causes(gym)) == ([FEB, MAR], [])
 
 
+@pytest.mark.parametrize("gone", ["ann", "cy"], ids=["before another", "after another"])
+@virtual_time
+async def test_a_run_that_has_listed_the_members_does_not_retry_one_who_is_gone(gone):
+    gym = await opened("bob", gone)
+    gym.before_charge = failing(KeyError, gone)
+    await gym.fire(FEB)
+
+    await gym.leave(gone)
+    gym.runs.clear()
+    await gym.fire(MAR)
+
+    assert gym.runs == [("bob", MAR)]
+
+
 @virtual_time
 async def test_a_step_that_committed_before_a_crash_is_not_listed_when_its_member_is_gone():
     gym = await opened("ann")
@@ -56,6 +70,20 @@ async def test_a_step_that_committed_before_a_crash_is_not_listed_when_its_membe
     await gym.resume(at(2, 2))
 
     assert await causes(gym) == []
+
+
+@virtual_time
+async def test_the_marker_of_another_time_in_its_entity_does_not_finish_a_step_whose_member_is_gone():
+    gym = await opened("ann", entity_id=lambda _: "ledger", effects=[])
+    await gym.fire(FEB)
+    assert isinstance(await gym.fire(MAR), OccurrenceRejected)
+
+    await gym.leave("ann")
+    await gym.operate("retry")
+    await gym.resume()
+
+    assert await gym.billed("ann") == [FEB]
+    assert await causes(gym) == [(MAR, State.REJECTED, GONE)]
 
 
 @virtual_time
@@ -97,16 +125,17 @@ async def test_a_timer_whose_runs_outlast_its_period_is_overdue_only_while_it_ow
     assert (gym.reports[-1].overdue, (await gym.progress()).is_overdue) == (0, False)
 
 
+@pytest.mark.parametrize(("catch_up", "overdue"), [(True, 16 * 60), (False, 0)])
 @virtual_time
-async def test_a_running_timer_is_overdue_15_minutes_after_the_next_time():
-    gym = await opened("ann", schedule="0 */5 * * * *", catch_up=True)
+async def test_a_running_timer_that_catches_up_is_overdue_15_minutes_after_the_next_time(catch_up, overdue):
+    gym = await opened("ann", schedule="0 */5 * * * *", catch_up=catch_up)
     gym.before_charge = lambda _: asyncio.sleep(1_500)
     firing = asyncio.create_task(gym.fire(at(1, 31, 12, 5)))
 
     await gym.wait_until(at(1, 31, 12, 25))
     assert not (await gym.progress()).is_overdue
     await gym.wait_until(at(1, 31, 12, 26))
-    assert (await gym.progress()).event().overdue == 16 * 60
+    assert (await gym.progress()).event().overdue == overdue
     await firing
 
 

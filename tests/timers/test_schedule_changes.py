@@ -93,6 +93,18 @@ async def test_another_kind_of_schedule_starts_after_the_missed_times_of_the_old
 
 
 @virtual_time
+async def test_a_timer_that_a_firing_has_started_runs_every_time_of_another_kind_of_schedule():
+    gym = Gym("0 0 2 1 * *", **PLAIN)
+    await gym.fire(at(2, 1, 2))
+
+    gym.deploy("0 0 9 * * *", **PLAIN)
+    await gym.resume(at(2, 26))
+    await gym.resume(at(3, 2))
+
+    assert await gym.billed() == [at(2, 1, 2), at(2, 26, 9), at(2, 27, 9), at(2, 28, 9), at(3, 1, 9)]
+
+
+@virtual_time
 async def test_a_move_onto_the_31st_keeps_the_short_months_of_an_outage():
     gym = await running("0 0 2 28 * *", at(3, 29))
 
@@ -178,6 +190,15 @@ async def test_office_hours_in_a_new_zone_start_at_the_change():
     await gym.resume(at(2, 2, 12))
 
     assert await gym.billed() == [at(2, 1, 9), at(2, 1, 10), at(2, 2, 0), at(2, 2, 1)]
+
+
+@pytest.mark.parametrize(
+    ("schedule", "zone", "expected"),
+    [("0 0 * * * *", "Asia/Tokyo", True), ("0 0 * * * *", "Asia/Kolkata", False), ("0 0 9,10 * * *", BERLIN, False)],
+    ids=["the same hours", "half an hour apart", "other office hours"],
+)
+def test_a_new_zone_is_a_move_within_the_hour_only_if_it_has_the_same_hours(schedule, zone, expected):
+    assert Timetable(schedule).shares_periods_with(Timetable(schedule, zone), at(2, 1, 9)) is expected
 
 
 def test_a_time_stays_in_its_day_when_the_clocks_skip_the_hour_before_midnight():

@@ -6,7 +6,7 @@ from datetime import timedelta
 
 import pytest
 
-from shared.idempotency import Occurrence, Refused, Replace, TransientFailure
+from shared.idempotency import CommitConflict, Occurrence, Refused, Replace, TransientFailure
 from shared.timers.firing import OccurrenceRejected
 from shared.timers.record import RECORD_PREFIX, State
 from tests.support.effect_bench import virtual_time
@@ -242,6 +242,37 @@ async def test_no_step_starts_in_the_second_half_of_an_invocation():
     assert gym.runs == [(member, FEB) for member in members]
 
 
+@virtual_time
+async def test_no_time_begins_after_a_listing_that_has_taken_half_of_the_invocation(monkeypatch):
+    gym = await opened("ann")
+    gym.invocation_limit = 100
+    list_partitions = type(gym.store).partitions
+
+    async def list_slowly(store, where):
+        await asyncio.sleep(60)
+        return await list_partitions(store, where)
+
+    monkeypatch.setattr(type(gym.store), "partitions", list_slowly)
+    await gym.fire(FEB)
+
+    progress = await gym.progress()
+    assert (progress.next, progress.steps()) == (FEB, [])
+
+
+@pytest.mark.parametrize(("catch_up", "expected"), [(True, [FEB, MAR]), (False, [MAR])])
+@virtual_time
+async def test_a_step_that_a_run_had_no_time_for_is_replaced_only_without_catch_up(catch_up, expected):
+    gym = await opened("ann", "bob", catch_up=catch_up, max_concurrency=1, effects=[])
+    gym.invocation_limit = 100
+    gym.before_charge = lambda _: asyncio.sleep(60)
+    await gym.fire(FEB)
+
+    gym.before_charge = failing(KeyError)
+    await gym.fire(MAR)
+
+    assert await gym.billed("bob") == expected
+
+
 @pytest.mark.parametrize("fault", [LOST_REQUEST, LOST_RESPONSE])
 @pytest.mark.parametrize("write", [1, 2])
 @virtual_time
@@ -291,7 +322,7 @@ async def test_many_failing_partitions_stop_no_others_and_fill_no_document(membe
     assert [name for name in names if await gym.billed(name) != [FEB]] == bad
     assert [partition for partition, *_ in await gym.problems()] == bad
     assert max(map(len, record_documents(gym).values())) < 50_000
-    assert gym.requests["partitions"] == 1
+    assert (gym.requests["partitions"], gym.requests["find"]) == (1, 0)
     # The last batch costs a second write if some of its steps are still running when the first slot is free.
     assert gym.requests["commit"] - (1 + (members - failures) + members // 100) in (1, 2)
 
@@ -362,8 +393,11 @@ async def test_a_step_that_outlasts_its_marker_is_held_until_it_is_released():
     assert not (await gym.progress()).will_run(Occurrence("billing", FEB, "ann"))
 
     assert (await gym.operate("retry")).may_repeat
+    assert (await gym.progress()).will_run(Occurrence("billing", FEB, "ann"))
+
     await gym.resume()
     assert await gym.billed("ann") == [FEB, MAR]
+    assert not (await gym.progress()).will_run(Occurrence("billing", FEB, "ann"))
 
 
 @pytest.mark.parametrize(("command", "expected"), [(("retry",), [FEB, MAR, APR]), (("skip", MAR), [APR])])
@@ -393,6 +427,7 @@ async def test_a_failing_step_is_held_in_another_account_although_no_time_is_due
     await gym.resume(at(2, 2))
 
     assert (gym.charges, gym.reports[-1].held) == ({}, 1)
+    assert not (await gym.progress()).will_run(Occurrence("billing", FEB, "ann"))
 
 
 @virtual_time
@@ -422,6 +457,7 @@ async def test_future_times_can_be_skipped_in_one_partition():
     gym = await opened("ann", "bob")
     assert (await gym.operate("skip", MAR, "ann")).first == FEB
     assert not await gym.operate("skip", MAR, "ann")
+    assert await gym.resume() is None
 
     for due in (FEB, MAR, APR):
         await gym.fire(due)
@@ -456,12 +492,52 @@ async def test_a_skip_during_a_run_is_kept():
     assert await gym.billed("ann") == [FEB, APR]
 
 
+async def february_due(_now):
+    yield Occurrence("billing", FEB)
+
+
+async def nothing_due(_now):
+    for occurrence in ():
+        yield occurrence
+
+
+@virtual_time
+async def test_a_crash_of_a_timer_with_due_shows_when_its_invocation_has_timed_out():
+    gym = Gym(due=february_due, **PLAIN)
+    gym.invocation_limit = 1_800
+    gym.before_charge = lambda _: gym.crash()
+    await gym.fire(FEB)
+
+    for minutes in (29, 30):
+        await gym.resume(FEB + minutes * MINUTE)
+
+    assert [report.crashed for report in gym.reports] == [0, 1]
+
+
+@virtual_time
+async def test_a_timer_with_due_does_not_take_its_own_start_for_a_crash(monkeypatch):
+    gym = Gym(due=february_due, **PLAIN)
+    commit = type(gym.store).commit
+    seen = []
+
+    async def commit_twice(store, *arguments):
+        monkeypatch.setattr(type(store), "commit", commit)
+        await commit(store, *arguments)
+        raise CommitConflict("The SDK has repeated the request.", index=0)
+
+    async def look(_occurrence):
+        seen.append((await gym.progress()).crashed_at)
+
+    monkeypatch.setattr(type(gym.store), "commit", commit_twice)
+    gym.before_charge = look
+    await gym.fire(FEB)
+
+    assert seen == [None]
+
+
 @virtual_time
 async def test_a_crash_of_a_timer_with_due_shows_until_a_run_ends():
-    async def due(_now):
-        yield Occurrence("billing", FEB)
-
-    gym = Gym(due=due, **PLAIN)
+    gym = Gym(due=february_due, **PLAIN)
     gym.invocation_limit = 1_800
     gym.before_charge = lambda _: gym.crash()
     await gym.fire(FEB)
@@ -476,14 +552,56 @@ async def test_a_crash_of_a_timer_with_due_shows_until_a_run_ends():
 
 @virtual_time
 async def test_a_timer_with_due_and_nothing_to_do_succeeds_during_an_outage():
-    async def nothing_due(_now):
-        for occurrence in ():
-            yield occurrence
-
     gym = Gym(due=nothing_due, **PLAIN)
     gym.fault = lambda *_: LOST_REQUEST
 
     assert await gym.fire(FEB) is None
+    assert gym.clock.now() == FEB
+
+
+async def given_due_after_a_failure(**options):
+    """Return a gym whose timer has failed in February, and has then got `due=`."""
+    gym = await opened(**PLAIN, **options)
+    gym.before_charge = failing(KeyError, "")
+    await gym.fire(FEB)
+    gym.before_charge = failing(KeyError)
+
+    gym.deploy(due=nothing_due, **PLAIN)
+    await gym.fire(now=FEB + MINUTE)
+    return gym
+
+
+@virtual_time
+async def test_a_timer_that_has_got_due_is_neither_overdue_nor_held_in_another_account():
+    gym = await given_due_after_a_failure()
+    gym.account = "restored.documents.azure.com"
+
+    assert await gym.resume(APR) is None
+
+    report = gym.reports[-1]
+    assert (report.overdue, report.held, report.failing) == (0, 0, 1)
+
+
+@pytest.mark.parametrize("command", ["skip", "skip_steps"])
+@virtual_time
+async def test_a_step_from_before_a_timer_got_due_can_be_skipped(command):
+    gym = await given_due_after_a_failure()
+
+    await gym.operate(command, FEB)
+
+    assert await gym.problems() == []
+
+
+@pytest.mark.parametrize("is_fired", [False, True])
+@virtual_time
+async def test_a_poll_that_has_had_due_for_a_while_finishes_its_failed_time(is_fired):
+    gym = await given_due_after_a_failure(catch_up=False)
+    gym.deploy(catch_up=False, **PLAIN)
+    await gym.wait_until(FEB + 10 * MINUTE)
+
+    assert await (gym.fire(FEB, past_due=True) if is_fired else gym.resume()) is None
+
+    assert (await gym.billed(), await gym.problems()) == ([FEB], [])
 
 
 @virtual_time
@@ -535,3 +653,4 @@ async def test_an_unreadable_record_runs_nothing(damage, text):
     assert isinstance(error, TransientFailure)
     assert text in str(error)
     assert gym.runs == []
+    assert gym.clock.now() == FEB  # Waiting would not help.

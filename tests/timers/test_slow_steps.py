@@ -31,9 +31,9 @@ async def slow_gym(names, seconds, **options):
     return gym
 
 
-async def add_unfinished(gym, partition, state, cause, retry_at=FEB):
+async def add_unfinished(gym, partition, state, cause, retry_at=FEB, tries=1):
     progress = await gym.progress()
-    step = Step(partition=partition, due=FEB, state=state, began=FEB, retry_at=retry_at, tries=1, cause=cause)
+    step = Step(partition=partition, due=FEB, state=state, began=FEB, retry_at=retry_at, tries=tries, cause=cause)
     progress.record.add(step)
     await progress.save()
 
@@ -108,6 +108,7 @@ async def test_quick_steps_and_an_idle_timer_cost_no_renewals():
     gym.requests.clear()
     await gym.resume()
     assert gym.requests == {"read": 1}
+    assert len(gym.reports) == 1
 
     writes = Counter()
     gym.fault = lambda method, arguments: writes.update([method] if arguments[0] == "billing" else [])
@@ -187,6 +188,17 @@ async def test_a_manual_run_and_a_firing_do_not_take_each_other_for_crashed(firs
 
 
 @virtual_time
+async def test_a_manual_run_for_a_later_time_does_not_take_a_firing_for_crashed():
+    gym = await slow_gym(["ann"], 100, schedule="0 0,1 2 1 * *")
+    firing = asyncio.create_task(gym.fire(FEB))
+
+    await gym.fire(now=FEB + 70 * SECOND)
+    await firing
+
+    assert gym.runs == [("ann", FEB), ("ann", FEB + MINUTE)]
+
+
+@virtual_time
 async def test_a_member_that_crashes_a_poll_starves_no_other():
     names = members(120)
     gym = await slow_gym(names, 1, schedule="0 */10 * * * *", catch_up=False)
@@ -249,6 +261,32 @@ async def test_resume_timers_starts_nothing_beside_a_run_that_has_steps_to_start
 
 
 @virtual_time
+async def test_a_run_has_the_lease_from_its_first_batch_and_enters_no_other_while_its_slots_are_full(monkeypatch):
+    monkeypatch.setattr(batches, "_BATCH", 1)
+    gym = await slow_gym(["ann", "bob"], 100, max_concurrency=1)
+    firing = asyncio.create_task(gym.fire(FEB))
+
+    for seconds in (10, 70):
+        await gym.resume(FEB + seconds * SECOND)
+        assert [step.partition for step in (await gym.progress()).steps()] == ["ann"]
+        assert gym.runs == [("ann", FEB)]
+
+    await firing
+
+
+@virtual_time
+async def test_a_run_that_is_out_of_time_leaves_its_queued_steps_and_the_lease_to_another():
+    gym = await slow_gym(["ann", "bob"], 0, max_concurrency=1)
+    gym.before_charge = hanging("ann")
+    firing = asyncio.create_task(gym.fire(FEB))
+
+    await gym.resume(FEB + 20 * MINUTE)
+
+    assert await gym.billed("bob") == [FEB]
+    await firing
+
+
+@virtual_time
 async def test_a_run_that_has_lost_the_lease_starts_no_more_steps(monkeypatch):
     monkeypatch.setattr(batches, "_BATCH", 5)
     names = members(20)
@@ -280,12 +318,27 @@ async def test_a_hanging_step_keeps_no_other_run_from_retrying():
 
 
 @virtual_time
-async def test_a_step_that_has_timed_out_is_retried_last():
+async def test_a_failing_step_is_retried_beside_a_slow_step_of_the_same_run():
+    gym = await slow_gym(["ann", "bob"], 0)
+    gym.before_charge = failing(KeyError, "bob")
+    await gym.fire(FEB)
+
+    gym.before_charge = hanging("ann")
+    firing = asyncio.create_task(gym.fire(MAR))
+    await gym.wait_until(MAR + MINUTE)
+
+    assert await gym.billed("bob") == [FEB, MAR]
+    await firing
+
+
+@pytest.mark.parametrize("tries", [1, 2])
+@virtual_time
+async def test_a_step_that_has_timed_out_is_retried_last(tries):
     gym = await slow_gym(["ann"], 0)
     gym.before_charge = hanging("ann")
     await gym.fire(FEB)
     await gym.join("bob")
-    await add_unfinished(gym, "bob", State.FAILING, "KeyError", retry_at=FEB + HOUR)
+    await add_unfinished(gym, "bob", State.FAILING, "KeyError", retry_at=FEB + HOUR, tries=tries)
 
     await gym.resume(FEB + HOUR)
 
@@ -399,6 +452,56 @@ async def test_an_outage_of_the_record_cancels_and_repeats_no_step(fault):
     assert (await gym.progress()).steps() == []
 
 
+def lose_the_records_response(gym, moment):
+    def fault(method, arguments):
+        return LOST_RESPONSE if (method, arguments[0], gym.clock.now()) == ("commit", "billing", moment) else None
+
+    gym.fault = fault
+
+
+@virtual_time
+async def test_a_rejection_that_is_stored_again_after_a_lost_response_does_not_undo_an_operators_retry():
+    gym = await slow_gym(["ann", "bob"], 0)
+    gym.before_charge = hanging("ann")
+    gym.after_charge = failing(Refused, "bob")
+    lose_the_records_response(gym, FEB + 30 * SECOND)
+    firing = asyncio.create_task(gym.fire(FEB))
+    await gym.wait_until(FEB + 40 * SECOND)
+
+    gym.after_charge = failing(Refused)
+    assert await gym.operate("retry")
+    await gym.resume(FEB + 5 * MINUTE)
+
+    assert await gym.billed("bob") == [FEB]
+    await firing
+
+
+@virtual_time
+async def test_a_step_that_is_handed_back_again_after_a_lost_response_stays_with_the_run_that_has_started_it():
+    gym = await slow_gym(["ann", "bob"], 1_000, max_concurrency=1)
+    lose_the_records_response(gym, FEB + 900 * SECOND)
+    firings = asyncio.gather(gym.fire(FEB), gym.fire(now=FEB + 910 * SECOND))
+
+    await gym.wait_until(FEB + 935 * SECOND)
+
+    assert [step.state for step in (await gym.progress()).steps("bob")] == [State.RUNNING]
+    await firings
+
+
+@virtual_time
+async def test_a_step_that_another_run_has_rejected_while_it_waited_for_a_slot_does_not_start():
+    gym = await slow_gym(["ann", "bob"], 100, max_concurrency=1)
+    firing = asyncio.create_task(gym.fire(FEB))
+    await gym.wait_until(FEB + SECOND)
+
+    gym.before_charge = failing(Refused, "bob")
+    await gym.fire(FEB, past_due=True)
+    await firing
+
+    assert gym.runs.count(("bob", FEB)) == 1
+    assert await gym.problems() == [("bob", FEB, State.REJECTED)]
+
+
 @virtual_time
 async def test_a_step_that_is_skipped_while_it_waits_for_a_slot_does_not_start():
     gym = await slow_gym(["ann", "bob"], 100, max_concurrency=1)
@@ -441,6 +544,21 @@ async def test_a_late_rejection_from_a_blocked_worker_does_not_overwrite_a_later
     [step] = (await gym.progress()).record.steps()
     assert (step.state, step.tries) == (state, 2)
     await resumed
+
+
+@virtual_time
+async def test_a_late_rejection_from_a_blocked_worker_replaces_its_supposed_crash():
+    gym = await slow_gym(["ann"], 0)
+
+    async def block_and_refuse(_occurrence):
+        gym.workers[-1].blocked_until = FEB + 10 * MINUTE
+        raise Refused("No.")
+
+    gym.before_charge = block_and_refuse
+    await asyncio.gather(gym.fire(FEB), gym.resume(FEB + 4 * MINUTE))
+
+    assert gym.reports[-1].crashed == 1
+    assert await gym.problems() == [("ann", FEB, State.REJECTED)]
 
 
 @virtual_time
