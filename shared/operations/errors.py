@@ -75,9 +75,12 @@ class Gaps:
         try:
             return await results
         except (InvalidRequest, ServiceUnavailable) as error:
-            if str(error) not in map(str, self.errors):
-                self.errors.append(error)
+            self.add(error)
             return ()
+
+    def add(self, error: InvalidRequest | ServiceUnavailable) -> None:
+        if str(error) not in map(str, self.errors):
+            self.errors.append(error)
 
     def extend(self, other: "Gaps") -> None:
         """Add what a part of the report has collected."""

@@ -46,7 +46,7 @@ def list_command(group: str, if_none: str, summary: str = "List the items that n
                 detail = f" ({call['detail']})" if call["detail"] else ""
                 out.line(f"  Effect {call['effect']}: {call['state']}{result}{detail}")
             listed.append(public_fields(item) | {"next_step": operator.show_step(item.next_step)})
-        if not items:
+        if not (items or gaps.errors):
             out.line(if_none)
         operator.finish({"count": len(items), "items": listed}, gaps)
         return ExitCode.ATTENTION if items else ExitCode.OK

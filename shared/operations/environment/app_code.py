@@ -16,10 +16,12 @@ from contextvars import ContextVar
 from time import monotonic
 
 from ...idempotency import Rejection
-from ..errors import Gaps
+from ..errors import Gaps, InvalidRequest
+from ..text import first_names
 
 _SLOW_SECONDS = 0.25
 _MAX_SLOW_FAILURES = 2
+_NAMES_SHOWN = 10
 
 _current: ContextVar["AppCode"] = ContextVar("app_code")
 _is_in_request = ContextVar("is_in_request", default=False)
@@ -31,6 +33,8 @@ class AppCode:
     def __init__(self) -> None:
         self.given_up: set[str] = set()
         """The consumers for which an attempt has been left out."""
+        self.unreadable: set[str] = set()
+        """The stored items that `skipping_unreadable` has left out."""
         self._slow_failures = Counter[tuple[str, bool]]()
         self._requests = 0
         self._no_requests = asyncio.Event()
@@ -88,7 +92,12 @@ class AppCode:
         return result
 
     def report(self, gaps: Gaps) -> None:
-        """Add a note for each consumer for which an attempt has been left out."""
+        """Add an error for the unreadable items, and a note for each consumer for which an attempt was left out."""
+        if self.unreadable:
+            names = first_names(sorted(self.unreadable), _NAMES_SHOWN)
+            problem = f"These items are left out, because they are damaged, or a newer release wrote them: {names}."
+            gaps.add(InvalidRequest(f"{problem} Restore them, or use the release that the app runs."))
+
         for consumer in sorted(self.given_up):
             gaps.note(
                 f"Partitions of {consumer} may be left out, because its code failed slowly twice in a row. "

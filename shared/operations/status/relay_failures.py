@@ -17,9 +17,8 @@ async def find_outbox(services: Services) -> list[Pending]:
     items = {item.name: item for item in await outbox.find(services)}
 
     for problem, unsent in await Inspection(services).relay_failures():
-        for stored in unsent:
-            item = outbox.as_pending(services, stored)
-            item = items.get(item.name, item)
+        for found in outbox.readable(services, unsent):
+            item = items.get(found.name, found)
             if item.state == outbox.LATE:
                 description = f"{problem.description} {item.description}"
                 items[item.name] = replace(item, description=description, next_step=problem.next_step)
