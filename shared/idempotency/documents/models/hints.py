@@ -92,6 +92,6 @@ def with_arguments(hint: Any, generic: object) -> Any:
     arguments = dict(zip(getattr(get_origin(generic), "__parameters__", ()), get_args(generic), strict=False))
     if isinstance(hint, TypeVar):
         return arguments.get(hint, hint)
-    if arguments and get_origin(hint) and hint.__parameters__:
+    if arguments and get_origin(hint) and getattr(hint, "__parameters__", ()):
         return hint[tuple(arguments.get(parameter, parameter) for parameter in hint.__parameters__)]
     return hint

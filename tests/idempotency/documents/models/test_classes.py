@@ -1,5 +1,6 @@
 """A model never inherits the fields of a value of another class, or of another item of its list."""
 
+import typing
 from dataclasses import dataclass, make_dataclass
 from enum import Enum
 from typing import Annotated, Any, Literal
@@ -131,7 +132,9 @@ WRAPPERS = {
     "in lists in a dict": (lambda hint: dict[str, list[hint]], lambda value: {"home": [value]}),
 }
 wrapped = pytest.mark.parametrize(("annotate", "wrap"), WRAPPERS.values(), ids=WRAPPERS)
-unions = pytest.mark.parametrize(("address", "region"), [(Address, Region), (PlainAddress, PlainRegion)])
+unions = pytest.mark.parametrize(
+    ("address", "region"), [(Address, Region), (PlainAddress, PlainRegion), (Address, PlainRegion)]
+)
 
 
 def as_json(value):
@@ -152,6 +155,53 @@ def test_a_smaller_class_of_a_union_replaces_the_value_whole(document, annotate,
 def test_the_same_class_of_a_union_keeps_its_fields(document, annotate, wrap, address, region):
     stored = {"part": as_json(wrap({"city": "Leeds", "county": "Yorkshire"}))}
     assert merged(document(annotate(address | region), wrap(region(city="Leeds"))), stored) == stored
+
+
+@dataclass
+class PostalAddress(PlainAddress):
+    postcode: str
+
+
+@dataclass
+class PlainHeld:
+    holder: str
+    status: Literal["held"] = "held"
+
+
+@pytest.mark.parametrize(
+    ("rival", "value", "stored"),
+    [(PostalAddress, PlainRegion("Leeds"), HIGH_STREET), (PlainHeld, PlainFree(), {"status": "free", "holder": "Ann"})],
+    ids=["it requires a further field", "it has another tag"],
+)
+def test_a_value_keeps_a_field_that_a_class_of_its_union_declares_if_that_class_does_not_fit(rival, value, stored):
+    assert merged(in_dataclass(rival | type(value), value), {"part": stored}) == {"part": stored}
+
+
+def test_an_item_that_becomes_a_smaller_class_inherits_nothing_although_it_stays_in_its_place():
+    with_code = {"street": "2 Low St", "city": "York", "doorCode": "1234"}
+    written = in_model(list[Address | Region], [Region(city="Leeds"), Address(**with_code)])
+    assert merged(written, {"part": [HIGH_STREET, with_code]}) == {"part": [{"city": "Leeds"}, with_code]}
+
+
+@dataclass
+class Commuter:
+    home: PlainRegion
+
+
+def beside_a_commuter(places):
+    """Return a document in which a dict and a model share a position, and both have the name `home`."""
+    annotation = dict[str, Commuter | dict[str, PlainAddress | PlainRegion]]
+    return in_dataclass(annotation, {"ann": Commuter(PlainRegion("York")), "bo": places})
+
+
+@pytest.mark.parametrize(
+    "stored",
+    [{"home": HIGH_STREET}, {"home": {"city": "Leeds"}, "work": HIGH_STREET}],
+    ids=["a value becomes a smaller class", "a key is removed"],
+)
+def test_a_dict_is_not_taken_for_a_model_that_has_one_of_its_keys_as_a_field(stored):
+    written = beside_a_commuter({"home": PlainRegion("Leeds")})
+    assert merged(written, {"part": {"bo": stored}})["part"]["bo"] == {"home": {"city": "Leeds"}}
 
 
 type Location = PlainAddress | PlainRegion
@@ -180,6 +230,23 @@ def test_a_union_is_found_behind_another_annotation(written):
 def test_a_union_with_an_unknown_class_passes_on_no_fields():
     with pytest.raises(LikelyMistake, match=r"\['street'\]"):
         merged(in_dataclass("Unknown | PlainRegion", PlainRegion("Leeds")), {"part": HIGH_STREET})
+    with pytest.raises(LikelyMistake, match=r"\['street'\]"):
+        merged(in_dataclass("list[Unknown | PlainRegion]", [PlainRegion("Leeds")]), {"part": [HIGH_STREET]})
+
+
+def with_an_undefined_name():
+    return Undefined  # noqa: F821
+
+
+def with_an_unassigned_variable():
+    raise UnboundLocalError
+
+
+@pytest.mark.parametrize("annotation", ["with_an_undefined_name()", "with_an_unassigned_variable()"])
+def test_an_annotation_that_cannot_be_evaluated_passes_on_no_fields(annotation):
+    document = make_dataclass("Document", [("part", annotation)], module=__name__)
+    with pytest.raises(LikelyMistake, match=r"\['street'\]"):
+        merged(document(PlainRegion("Leeds")), {"part": HIGH_STREET})
 
 
 def test_an_item_of_an_unknown_collection_inherits_no_fields():
@@ -194,6 +261,41 @@ def test_a_union_is_found_in_the_argument_of_a_generic_dataclass():
 
     written = in_dataclass(Box[Location], Box([PlainRegion("Leeds")]))
     assert merged(written, {"part": {"items": [HIGH_STREET]}}) == {"part": {"items": [{"city": "Leeds"}]}}
+
+
+@pytest.mark.parametrize(
+    ("annotation", "wrap"),
+    [
+        (PlainRegion, lambda value: value),
+        (list[PlainRegion], lambda value: [value]),
+        (typing.List, lambda value: [value]),  # noqa: UP006
+    ],
+    ids=["a class", "a list", "a list without arguments"],
+)
+def test_a_generic_dataclass_keeps_the_fields_of_a_member_that_has_no_type_variable(annotation, wrap):
+    @dataclass
+    class Box[T]:
+        origin: annotation
+
+    stored = {"part": {"origin": wrap({"city": "Leeds", "county": "Yorkshire"})}}
+    assert merged(in_dataclass(Box[int], Box(wrap(PlainRegion("Leeds")))), stored) == stored
+
+
+def test_a_generic_class_without_arguments_does_not_take_those_of_its_outer_class():
+    item = typing.TypeVar("item")
+    inner = make_dataclass("Inner", [("value", item)], bases=(typing.Generic[item],))
+    outer = make_dataclass("Outer", [("inner", inner)], bases=(typing.Generic[item],))
+
+    stored = {"part": {"inner": {"value": HIGH_STREET}}}
+    assert merged(in_dataclass(outer[Location], outer(inner(PlainRegion("Leeds")))), stored) == stored
+
+
+type Tree = Region | list[Tree]
+
+
+def test_an_alias_can_refer_to_itself():
+    stored = [[{"city": "Leeds", "county": "Yorkshire"}]]
+    assert rewritten(Tree, stored) == stored
 
 
 def test_a_string_annotation_can_name_the_written_class_although_its_module_does_not():
@@ -216,6 +318,18 @@ def test_an_untyped_value_passes_nothing_to_a_model_with_which_it_shares_no_fiel
 def test_a_new_required_field_does_not_make_a_value_another_class(document):
     with pytest.raises(LikelyMistake, match=r"\['doorCode'\]"):
         merged(document(PlainAddress, PlainAddress(**HIGH_STREET)), {"part": {"city": "Leeds", "doorCode": "1234"}})
+
+
+def test_a_new_required_list_does_not_make_a_value_another_class():
+    route = make_dataclass("Route", [("city", str), ("stops", list[str])])
+    with pytest.raises(LikelyMistake, match=r"\['street'\]"):
+        merged(in_dataclass(route, route("Leeds", [])), {"part": HIGH_STREET})
+
+
+@in_both
+@pytest.mark.parametrize("region", [Region, PlainRegion])
+def test_a_value_that_has_no_field_of_the_annotated_class_is_replaced_whole(document, region):
+    assert merged(document(region, region(city="Leeds")), {"part": {"locker": 7}}) == {"part": {"city": "Leeds"}}
 
 
 class Instalment(BaseModel):
