@@ -258,10 +258,10 @@ def _default(constant: object, factory: Any, hint: object) -> Callable[[], objec
     """Return a function for a default that is always the same. A function's result is so only if it is a collection."""
     if constant is not MISSING:
         return lambda: constant
-    if isinstance(factory, type) and is_model_class(factory):
+    if isinstance(factory, type):
         return None if any(field.is_generated for field in describe(factory).fields) else factory
 
-    is_repeatable = isinstance(factory, type) or (get_origin(hint) or hint) in (dict, *_COLLECTIONS)
+    is_repeatable = (get_origin(hint) or hint) in (dict, *_COLLECTIONS)
     return factory if is_repeatable and callable(factory) else None
 
 

@@ -1,7 +1,7 @@
 """A nested model that the handler has not changed keeps its undeclared fields, however another service wrote it."""
 
 from collections import deque
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, make_dataclass
 from datetime import UTC, date, datetime
 from decimal import Decimal
 from typing import Annotated
@@ -9,7 +9,17 @@ from uuid import UUID, uuid4
 
 import pydantic
 import pytest
-from pydantic import AliasChoices, AliasPath, BaseModel, Field, computed_field, create_model, model_validator
+from pydantic import (
+    AliasChoices,
+    AliasPath,
+    BaseModel,
+    Field,
+    RootModel,
+    WrapSerializer,
+    computed_field,
+    create_model,
+    model_validator,
+)
 from pydantic.alias_generators import to_camel
 
 from shared.idempotency import LikelyMistake
@@ -89,6 +99,39 @@ def test_another_id_than_the_stored_one_is_a_change(line):
         merged(in_model(list[line], [line(sku="tea")]), {"part": [{"sku": "tea", "id": str(uuid4())} | CODE]})
 
 
+class Audit(BaseModel):
+    id: UUID = Field(default_factory=uuid4)
+
+
+class LineId(RootModel[UUID]):
+    root: UUID = Field(default_factory=uuid4)
+
+
+@dataclass
+class Numbering:
+    last: int = 0
+
+    def __call__(self):
+        self.last += 1
+        return self.last
+
+
+@pytest.mark.parametrize(
+    ("annotation", "factory"),
+    [(Audit, Audit), (LineId, LineId), (int, Numbering())],
+    ids=["a model", "a root model", "a callable dataclass"],
+)
+def test_a_default_that_differs_each_time_is_no_change(annotation, factory):
+    line = create_model("Line", sku=(str, ...), key=(annotation, Field(default_factory=factory)))
+    assert rewritten(line, {"sku": "tea"} | CODE)["doorCode"] == "1234"
+
+
+def test_another_value_than_the_one_that_a_class_makes_as_the_default_is_a_change():
+    line = make_dataclass("Line", [("sku", str), ("discount", Decimal, field(default_factory=Decimal))])
+    with pytest.raises(LikelyMistake, match="doorCode"):
+        merged(in_dataclass(line, line("tea", Decimal(5))), {"part": {"sku": "tea"} | CODE})
+
+
 class Strict(BaseModel, strict=True):
     since: datetime
 
@@ -160,6 +203,90 @@ def test_a_dataclass_is_read_with_the_conversions_of_its_outer_model():
     assert rewritten(Door, {"door_number": "7"} | CODE) == {"door_number": 7, "is_locked": False} | CODE
 
 
+class Journey(BaseModel):
+    note: str | None = None
+    stop: Stop
+
+
+@dataclass(kw_only=True)
+class PlainJourney:
+    note: str | None = None
+    stop: Stop
+
+
+def with_a_tag_first(value, write):
+    return {"kind": "journey"} | write(value)
+
+
+def without_nulls(value, write):
+    return {name: member for name, member in write(value).items() if member is not None}
+
+
+def with_a_tag_in_place_of_nulls(value, write):
+    return without_nulls(value, write) | {"kind": "journey"}
+
+
+@pytest.mark.parametrize(
+    ("annotation", "serializer"),
+    [
+        (Journey, with_a_tag_first),
+        (PlainJourney, with_a_tag_first),
+        (dict[str, Stop | None], with_a_tag_first),
+        (Journey, without_nulls),
+        (PlainJourney, without_nulls),
+        (dict[str, Stop | None], without_nulls),
+        (Journey, with_a_tag_in_place_of_nulls),
+    ],
+)
+def test_a_member_keeps_its_fields_although_a_serializer_adds_or_omits_others(annotation, serializer):
+    stop = {"city": "Ghent", "minutes": 5, "bay": 1}
+    assert rewritten(Annotated[annotation, WrapSerializer(serializer)], {"note": None, "stop": stop})["stop"] == stop
+
+
+def test_a_list_keeps_its_fields_beside_one_that_is_written_as_null():
+    stops = Annotated[list[Stop], WrapSerializer(lambda stops, write: write(stops) or None)]
+    route = [{"city": "Ghent", "minutes": 5, "bay": 1}]
+    assert rewritten(dict[str, stops], {"out": route, "back": []}) == {"out": route, "back": None}
+
+
+class ByName(BaseModel, validate_by_name=True):
+    zone: int
+    city: str = Field(alias="City")
+
+
+class Populated(BaseModel, populate_by_name=True):
+    zone: int
+    city: str = Field(alias="City")
+
+
+Populated.model_config.pop("validate_by_name", None)  # Pydantic 2.10 does not derive this setting.
+
+
+@pydantic.dataclasses.dataclass
+class ValidatedTown:
+    zone: int
+    city: str = Field(alias="City")
+
+
+@pytest.mark.parametrize("town", [ByName, Populated, ValidatedTown])
+def test_a_field_that_is_stored_under_its_attributes_name_is_declared(town):
+    written = in_model(town, town(zone=1, City="Oslo"))
+    assert merged(written, {"part": {"zone": 1, "city": "Ghent"}}) == {"part": {"zone": 1, "City": "Oslo"}}
+
+
+def test_a_pydantic_dataclass_does_not_keep_the_old_name_of_a_field():
+    @pydantic.dataclasses.dataclass
+    class Renamed:
+        city: str = Field(validation_alias=AliasChoices("city", "town"))
+
+    assert merged(Renamed(city="Oslo"), {"town": "Ghent"}) == {"city": "Oslo"}
+
+
+def test_a_model_without_validators_keeps_its_fields_although_it_reads_other_names_than_it_writes():
+    imported = create_model("Imported", city=(str, Field(validation_alias="Town")))
+    assert rewritten(imported, {"Town": "Ghent"} | CODE) == {"city": "Ghent"} | CODE
+
+
 def test_a_renamed_field_takes_its_undeclared_fields_along():
     trip = create_model("Trip", stop=(Annotated[Stop, Field(validation_alias=AliasChoices("stop", "halt"))], ...))
     stored = {"halt": {"city": "Ghent", "bay": 1}}
@@ -174,6 +301,13 @@ class Flattened(BaseModel):
 def test_the_object_of_an_alias_path_is_kept_only_if_it_has_further_fields(further, is_kept):
     stored = {"address": {"city": "Ghent"} | further}
     assert merged(Flattened.model_validate(stored), stored) == {"city": "Ghent"} | (stored if is_kept else {})
+
+
+def test_the_object_of_an_alias_path_is_not_kept_if_it_would_undo_a_change():
+    city = Field(validation_alias=AliasChoices(AliasPath("address", "city"), "city"))
+    moved = create_model("Moved", city=(str, city))(city="Oslo")
+    with pytest.raises(LikelyMistake, match=r"would not be read back.*\['address'\]"):
+        merged(moved, {"address": {"city": "Ghent"} | CODE})
 
 
 class Folder(BaseModel):
