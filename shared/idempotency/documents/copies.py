@@ -12,7 +12,7 @@ from ..database.store import TTL, Body
 from ..errors import Unstorable
 from ..markers.marker import FIELD
 from .inherited_ttl import drop_inherited_ttl, with_ttl_tied_to_id
-from .models.classes import members_of
+from .models.classes import members_of, unwrapped
 
 
 def body_of(document: object, check_model: Check | None) -> tuple[str, dict[str, Any]]:
@@ -32,7 +32,7 @@ def body_of(document: object, check_model: Check | None) -> tuple[str, dict[str,
 def keep_unchanged_times(model: object, written: dict[str, Any], stored: Body) -> None:
     """Give each time that the handler has not changed its stored text, by which filters and queries know it."""
     changed = [name for name, old in stored.items() if type(old) in (str, dict) and written.get(name, old) != old]
-    members = members_of(model, written) if changed else {}
+    members = members_of(unwrapped(model), written) if changed else {}
 
     for name in changed:
         old = stored[name]
