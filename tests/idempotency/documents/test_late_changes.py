@@ -431,7 +431,14 @@ async def with_new_objects(work):
         work.replace(card | {"stamps": stamps})
 
 
-@pytest.mark.parametrize("steps", [one_after_another, with_one_object, with_new_objects])
+async def with_a_draft_in_between(work):
+    card = await work.get("card")
+    work.replace(card | {"stamps": [1]})
+    card["stamps"] = [1, 1]
+    work.replace(card)
+
+
+@pytest.mark.parametrize("steps", [one_after_another, with_one_object, with_new_objects, with_a_draft_in_between])
 async def test_repeated_updates_of_the_current_copy_all_count(steps):
     harness = harness_for(steps)
     await harness.seed("accounts", "a", CARD)
