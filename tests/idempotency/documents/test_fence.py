@@ -2,20 +2,23 @@
 
 import asyncio
 from datetime import timedelta
+from functools import partial
 
 import pytest
 
 from shared.app import IdempotentApp
-from shared.idempotency import Create, Effect, Processed, Reason, Refused, TransientFailure, Upsert
+from shared.idempotency import Create, Effect, OutboxMessage, Processed, Reason, Refused, TransientFailure, Upsert
 from shared.idempotency.database.store import MAX_DOCUMENTS_PER_READ, SeparateReads
-from shared.idempotency.documents.fence_document import FENCE
+from shared.idempotency.documents.fence import Assumptions, Fence
+from shared.idempotency.documents.fence_document import FENCE, FenceDocument
 from shared.testing import Harness, verify
 from tests.idempotency.slow_store import in_slots, slow_bench
-from tests.support.counter import delivery, kinds, many
+from tests.support.counter import Bench, delivery, kinds, many
 from tests.support.effect_bench import virtual_time
+from tests.support.examples import ORDER_EVENTS
 
 from .handlers import harness_for, send
-from .test_isolation import Race, pot
+from .test_isolation import Race, pot, with_and_without_a_fence
 
 
 @pytest.mark.parametrize(
@@ -23,10 +26,13 @@ from .test_isolation import Race, pot
     [
         ("create new", 1, False),
         ("add a, put a 1, create new", 2, False),
+        ("create new, add new", 1, False),
         ("add absent, put absent 1", 2, False),
         ("add a", 2, False),
         ("guard a, create new", 2, False),
         ("add a, delete a", 2, True),
+        ("create new, delete new", 1, True),
+        ("guard absent", 2, True),
         ("guard absent, create new", 2, True),
         ("add a, create new", 3, True),
         ("add a, put b 1", 3, True),
@@ -83,6 +89,8 @@ async def test_a_batch_that_rewrites_all_that_it_reads_needs_no_fence():
         ("add a, other, create sum", "put a 5", 5),
         ("add absent, other, create sum", "put absent 5", 5),
         ("find, other, create sum", "put b 5", 6),
+        ("find, other", "put b 5", 6),
+        ("add a, other, add b", "put a 5, put b 5", 10),
         ("find, other, create sum", "close a", 0),
         ("find, other, create sum", "add a, delete a", 0),
     ],
@@ -145,9 +153,11 @@ async def test_a_store_with_separate_reads_confirms_a_document_after_the_fence()
     assert await race.run("add a, create sum") == [Processed(5)]
 
 
+@with_and_without_a_fence
 @virtual_time
-async def test_a_rejection_after_one_query_is_confirmed_because_its_pages_share_no_snapshot():
+async def test_a_rejection_after_one_query_is_confirmed_because_its_pages_share_no_snapshot(traits):
     race = Race("", a=pot(100), b=pot(0))
+    race.bench.store.traits = traits
     memory = race.bench.memory
 
     async def find_in_two_pages(partition, where, **options):
@@ -187,11 +197,39 @@ async def test_the_fence_takes_one_of_the_operations(writes, fits):
         assert all(word in outcome.description for word in ("tariff", "98", "store.read"))
 
 
+@pytest.mark.parametrize(
+    ("steps", "cents", "sizes"), [("add a, create {id}", 1, [99, 3]), ("add {id}, create {id}", 0, [100])]
+)
 @virtual_time
-async def test_a_shared_commit_leaves_room_for_the_fence():
+async def test_a_shared_commit_leaves_room_for_the_fence_if_it_needs_one(steps, cents, sizes):
     race = Race("", a=pot(1))
-    assert await race.run(*(f"add a, create n{number}" for number in range(50))) == [Processed(1)] * 50
-    assert [len(operations) for operations in race.bench.store.commits] == [99, 3]
+    assert await race.run(*(steps.format(id=f"n{number}") for number in range(50))) == [Processed(cents)] * 50
+    assert [len(operations) for operations in race.bench.store.commits] == sizes
+
+
+async def test_a_fenced_commit_overwrites_an_outgoing_message_that_has_outlived_its_marker():
+    async def handler(message, work):
+        await work.get("tariff")
+        work.publish(OutboxMessage(destination=ORDER_EVENTS.name, body=b"quoted"))
+
+    bench = Bench(handler=handler)
+    consumer = partial(bench.consumer, publishes=[ORDER_EVENTS])
+    await consumer().consume(delivery())
+    await bench.clock.sleep(timedelta(days=2).total_seconds())
+
+    assert await consumer().consume(delivery(), retry_budget=0) == Processed(None)
+
+
+def test_a_check_before_a_call_covers_no_other_run_of_the_commit():
+    bench = Bench()
+    early_fence = Create(FENCE, {})
+    fence = Fence(FenceDocument(bench.memory, "1", bench.clock), [], {})
+
+    fence.add([], Assumptions({"address": None}, [], early_fence=early_fence))
+    assert fence.checked_earlier() == [early_fence]
+
+    fence.add([], Assumptions({"tariff": None}, []))
+    assert fence.checked_earlier() is None
 
 
 async def test_a_document_that_changes_during_every_run_is_named_with_the_remedy():
@@ -278,6 +316,12 @@ async def test_a_consumer_with_entity_id_keeps_a_limit():
 async def test_a_consumer_with_entity_id_that_reads_nothing_stores_no_fence():
     harness = harness_for(lambda work: work.create({"id": "a"}), entity_id="account")
     assert await send(harness) == Processed(None)
+    assert await harness._sandbox.stores["accounts"].memory.read("a", FENCE) is None
+
+
+async def test_a_session_whose_handler_reads_nothing_stores_no_fence():
+    harness = harness_for(lambda work: work.create({"id": "a"}), sessions=True)
+    assert await harness.send("in", {"account": "a"}, session_id="buyer") == Processed(None)
     assert await harness._sandbox.stores["accounts"].memory.read("a", FENCE) is None
 
 

@@ -3,7 +3,7 @@
 import pytest
 
 from shared.app import IdempotentApp
-from shared.idempotency import Duplicate, EntityAsMarker, Processed, State
+from shared.idempotency import Create, Duplicate, EntityAsMarker, Processed, State
 from shared.testing import Harness
 from tests.support.consumers import latest_state_consumer
 from tests.support.counter import Bench, delivery, kinds, many, parse
@@ -88,3 +88,19 @@ async def test_a_handlers_document_with_the_outbox_prefix_is_stored_as_written()
     harness, draft = Harness(app), {"id": "outbox-1", "user": "ada", "sequence": 7}
     await harness.send("drafts", draft)
     assert await harness.documents("folders") == [draft]
+
+
+@pytest.mark.parametrize("reads_first", [False, True])
+async def test_an_upsert_does_not_replace_a_version_counter(reads_first):
+    id = "version-" + "a" * 40
+
+    async def handler(message, work):
+        if reads_first:
+            await work.get(id)
+        work.upsert({"id": id, "text": "Hello"})
+
+    bench = Bench(handler=handler)
+    await bench.memory.commit("1", [Create(id, {"type": "version", "consumer": "plans", "version": 7})])
+
+    assert "belongs to the library" in (await bench.consumer().consume(delivery())).description
+    assert (await bench.memory.read("1", id)).body["version"] == 7

@@ -1,16 +1,17 @@
 """A validator can migrate old documents. Its old fields go, and another service's fields stay."""
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from itertools import count
-from typing import Annotated, Literal
+from typing import Annotated, Any, Literal
+from uuid import UUID, uuid4
 
 import pydantic
 import pytest
-from pydantic import BaseModel, BeforeValidator, field_validator, model_validator
+from pydantic import AliasChoices, BaseModel, BeforeValidator, Field, field_validator, model_validator
 
 from shared.idempotency import LikelyMistake
 
-from .merging import merged, rewritten
+from .merging import in_model, merged, rewritten
 
 OLD = {"mail": "ann@example.com", "tier": "gold"}
 NEW = {"email": "ann@example.com", "tier": "gold"}
@@ -76,6 +77,7 @@ def test_a_model_that_forbids_further_fields_keeps_no_null():
 def test_a_field_that_a_validator_removes_by_name_is_deleted():
     model = validated_by(lambda stored: {name: value for name, value in stored.items() if name != "fax"})
     assert read_and_written(model, NEW | {"fax": "1"}) == NEW
+    assert rewritten(list[model], [NEW | {"fax": "1"}]) == [NEW]
 
 
 def test_a_validator_that_selects_its_fields_deletes_no_others():
@@ -108,6 +110,18 @@ def test_a_validator_that_would_undo_a_change_is_refused_until_it_removes_the_ol
     assert "example.com" not in str(refusal.value)
 
     assert read_and_written(validated_by(rename), OLD, email="bo@example.com")["email"] == "bo@example.com"
+
+
+def test_a_validator_that_would_refill_a_cleared_field_is_refused():
+    def fall_back(stored):
+        values = {name: value for name, value in stored.items() if value is not None}
+        return {"email": values["mail"]} | values if "mail" in values else values
+
+    class Clearable(validated_by(fall_back)):
+        email: str | None = None
+
+    with pytest.raises(LikelyMistake, match="would not be read back"):
+        read_and_written(Clearable, OLD, email=None)
 
 
 def test_a_nested_validator_that_would_apply_a_kept_field_again_is_refused():
@@ -160,6 +174,56 @@ def test_a_changed_nested_value_can_drop_its_old_field(contact):
 def test_a_changed_nested_value_inherits_no_other_field(contact):
     with pytest.raises(LikelyMistake, match=r"\['tier'\]"):
         rewritten(contact, OLD, lambda part: setattr(part, "email", "b"))
+
+
+class Anonymous(BaseModel):
+    is_guest: bool = True
+
+
+@pytest.mark.parametrize("annotation", [Any, Wrapping | Anonymous], ids=["untyped", "in a union"])
+def test_a_value_that_lacks_a_required_field_until_it_is_migrated_is_of_the_same_class(annotation):
+    assert merged(in_model(annotation, Wrapping(email=NEW["email"])), {"part": OLD}) == {"part": NEW}
+
+
+@pytest.mark.filterwarnings("ignore::pydantic.PydanticDeprecatedSince20")
+@pytest.mark.parametrize(
+    "decorator",
+    [lambda: field_validator("contact", mode="before"), lambda: pydantic.validator("contact", pre=True)],
+    ids=["field_validator", "validator"],
+)
+@pytest.mark.parametrize("name", ["contact", "Contact"])
+def test_a_field_validator_can_migrate(decorator, name):
+    class Customer(BaseModel):
+        contact: Contact = Field(alias=name)
+
+        @decorator()
+        @classmethod
+        def upgrade(cls, stored):
+            return rename(dict(stored))
+
+    assert read_and_written(Customer, {name: OLD}) == {name: NEW}
+
+
+def test_a_migration_is_not_confused_by_defaults():
+    @dataclass
+    class NumberedContact(PlainContact):
+        id: UUID = field(default_factory=uuid4)
+
+    class Customer(BaseModel):
+        settings: dict[str, str] = {"language": "en"}
+        contact: Annotated[NumberedContact, BeforeValidator(rename)]
+
+    customer = Customer(contact=dict(OLD))
+    assert merged(customer, {"contact": OLD})["contact"] == NEW | {"id": str(customer.contact.id)}
+
+
+def test_a_validator_that_selects_the_fields_of_a_renamed_member_deletes_no_others():
+    class Customer(BaseModel):
+        contact: Annotated[Contact, BeforeValidator(lambda stored: {"email": stored["email"]})] = Field(
+            validation_alias=AliasChoices("contact", "owner")
+        )
+
+    assert read_and_written(Customer, {"owner": NEW}) == {"contact": NEW}
 
 
 def test_a_value_that_a_validator_moves_takes_its_undeclared_fields_along():

@@ -3,10 +3,20 @@
 from copy import deepcopy
 from datetime import datetime
 from typing import Annotated, Any, Literal, NewType, NotRequired, TypedDict
+from uuid import UUID, uuid4
 
 import pytest
 import typing_extensions
-from pydantic import AliasGenerator, BaseModel, Field, RootModel, TypeAdapter, create_model, with_config
+from pydantic import (
+    AliasGenerator,
+    BaseModel,
+    Field,
+    PlainSerializer,
+    RootModel,
+    TypeAdapter,
+    create_model,
+    with_config,
+)
 from pydantic.alias_generators import to_camel
 
 from shared.idempotency import LikelyMistake
@@ -100,6 +110,40 @@ def test_a_conversion_is_no_change():
     assert rewritten(Visit, stored) == {"floor": 2, "since": "2027-01-01T00:00:00Z"} | CODE
 
 
+def test_a_generated_default_of_an_optional_key_is_no_change():
+    class Numbered(Address):
+        id: NotRequired[Annotated[UUID, Field(default_factory=uuid4)]]
+
+    assert rewritten(Numbered, GHENT | CODE)["doorCode"] == "1234"
+
+
+def test_a_value_that_is_written_as_a_list_inherits_no_key():
+    assert rewritten(Annotated[Address, PlainSerializer(lambda address: [address])], GHENT | CODE) == [GHENT]
+
+
+class Gate(TypedDict):
+    city: str
+    doorCode: str
+    bay: int
+
+
+class Partial(TypedDict, total=False):
+    city: str
+    doorCode: str
+    bay: int
+
+
+class QuotedGate(TypedDict):
+    city: str
+    doorCode: "NotRequired[str]"
+    bay: "NotRequired[int]"
+
+
+@pytest.mark.parametrize(("rival", "expected"), [(Gate, GHENT | CODE), (Partial, GHENT), (QuotedGate, GHENT)])
+def test_a_key_of_another_member_of_the_union_is_declared_only_if_that_member_lacks_no_required_key(rival, expected):
+    assert merged(in_dataclass(Address | rival, GHENT), {"part": GHENT | CODE}) == {"part": expected}
+
+
 class Card(TypedDict):
     kind: Literal["card"]
 
@@ -142,9 +186,22 @@ def test_an_alias_is_a_declared_key(model):
     assert merged(document, stored) == {"part": GHENT}
 
 
+@pytest.mark.parametrize(("stored", "written"), [({}, {}), ({"flat_number": 2}, {"flatNumber": 2})])
+def test_a_key_with_an_alias_can_be_absent_or_stored_under_its_own_name(stored, written):
+    class Document(BaseModel, populate_by_name=True):
+        part: Aliased
+
+    document = {"part": GHENT | stored | CODE}
+    assert merged(Document.model_validate(document), document) == {"part": GHENT | written | CODE}
+
+
 def test_a_plain_dataclass_writes_no_alias():
     stored = {"part": GHENT | {"flat_number": 2} | CODE}
     assert merged(in_dataclass(Aliased, GHENT | {"flat_number": 2}), stored) == stored
+
+
+def test_a_plain_dataclass_can_remove_a_key_that_has_an_alias():
+    assert merged(in_dataclass(Aliased, GHENT), {"part": GHENT | {"flat_number": 2}}) == {"part": GHENT}
 
 
 @with_config(extra="allow")
@@ -190,7 +247,9 @@ def test_a_model_around_a_dict_that_holds_its_unknown_keys_is_unchanged():
     assert merged(in_dataclass(type(nested), nested), stored) == stored
 
 
-@pytest.mark.parametrize(("annotation", "further"), [(Address, {"bin": 7}), (Address | dict[str, str], {})])
+@pytest.mark.parametrize(
+    ("annotation", "further"), [(Address, {"bin": 7}), (Address | dict[str, str], {}), (Address | Any, {})]
+)
 def test_a_key_that_may_have_been_removed_on_purpose_is_not_put_back(annotation, further):
     with pytest.raises(LikelyMistake, match=r"\['doorCode'\]"):
         merged(in_dataclass(annotation, GHENT | further), {"part": GHENT | further | CODE})
@@ -209,9 +268,17 @@ def test_a_root_model_of_one_loses_no_key_of_the_document():
         merged(RootModel[Address](OSLO), GHENT | CODE)
 
 
-def test_an_alias_is_found_beside_the_constraints_of_its_items():
+@pytest.mark.parametrize(
+    "annotation",
+    [
+        Annotated[list[Annotated[int, Field(gt=0)]], Field(alias="Numbers")],
+        Annotated[list[int], Field(alias="Numbers"), Field(min_length=1)],
+    ],
+    ids=["of its items", "of its own"],
+)
+def test_an_alias_is_found_beside_constraints(annotation):
     class Doors(TypedDict):
-        numbers: Annotated[list[Annotated[int, Field(gt=0)]], Field(alias="Numbers")]
+        numbers: annotation
 
     assert rewritten(Doors, {"Numbers": [1]} | CODE) == {"Numbers": [1]} | CODE
 
