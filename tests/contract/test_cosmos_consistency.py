@@ -213,3 +213,19 @@ async def test_the_session_keeps_the_newest_token_of_a_bounded_number_of_ranges(
     assert session.token("1:-1#5") == "0:1#10#3=9,1:-1#5"
     session.observe(200, {"x-ms-session-token": ",".join(f"{n}:1#1" for n in range(500))})
     assert session.token().count(":") == 200
+
+
+@pytest.mark.parametrize(
+    ("enforces_bookmarks", "resource", "level"),
+    [(True, "docs", "Session"), (False, "docs", None), (True, "pkranges", None)],
+)
+async def test_a_bookmark_sets_the_level_only_for_documents_in_an_account_whose_level_is_unknown(
+    enforces_bookmarks, resource, level
+):
+    session = Session()
+    session.enforces_bookmarks = enforces_bookmarks
+    headers = {"x-ms-thinclient-proxy-resource-type": resource}
+
+    session.prepare(headers, "0:1#5")
+
+    assert headers.get("x-ms-consistency-level") == level

@@ -193,6 +193,24 @@ async def test_whole_amounts_on_the_first_page_do_not_hide_a_higher_one_with_a_p
     assert await walk(hotel, place, order_by="-at", limit=1) == [["c"], ["a"], ["b"]]
 
 
+@pytest.mark.parametrize(
+    "times",
+    [["09:00:00Z", "09:00:00.5Z"], ["17:00:00+09:00", "09:00:00Z", "11:00:00+01:00"]],
+    ids=["a fraction in one zone", "a first page that is in order but has two zones"],
+)
+async def test_times_are_in_order_although_their_texts_are_not(hotel, times):
+    place = Place("string")
+    await hotel.write(place, *(stay(str(number), f"2027-03-01T{time}") for number, time in enumerate(times)))
+    assert await walk(hotel, place, limit=1) == [[str(number)] for number in range(len(times))]
+
+
+async def test_a_list_that_is_sorted_by_value_can_have_values_of_other_kinds(hotel):
+    place = Place("string")
+    values = [None, 3, 20, Decimal("9.5"), Decimal("10.5")]
+    await hotel.write(place, *map(stay, "edcba", values))
+    assert ids(await page(hotel, place)) == list("edcba")
+
+
 async def test_a_time_that_belongs_to_an_earlier_page_is_not_skipped(hotel):
     place = Place("string")
     texts = ["2027-03-01T09:00:00Z", "2027-03-01T09:10:00Z", "2027-03-01T17:00:00+09:00"]
@@ -220,8 +238,9 @@ async def test_a_list_that_can_no_longer_be_sorted_by_value_must_begin_again(hot
         ("00{}".format, "at", 3),
         (str, "id", 3),
         (str, "at", 4),
+        (int, "at", 3),
     ],
-    ids=["times in one zone", "codes with zeros", "ids", "digits"],
+    ids=["times in one zone", "codes with zeros", "ids", "digits", "numbers"],
 )
 async def test_only_a_list_that_may_not_sort_as_text_is_read_whole(hotel, database, value_of, order_by, queries):
     place = Place("string")
@@ -267,7 +286,8 @@ async def test_a_handler_commits_after_many_finds_by_time_and_notices_a_new_matc
 
 
 @pytest.mark.parametrize("wanted", [NINE, Decimal("1.50"), "open"], ids=lambda value: type(value).__name__)
-async def test_a_check_by_ranges_finds_what_the_exact_check_finds(cosmos, wanted, monkeypatch):
+@pytest.mark.parametrize("is_check", [True, False], ids=["a check by ranges", "a single filter"])
+async def test_a_query_with_many_parameters_finds_only_the_equal_values(cosmos, wanted, is_check, monkeypatch):
     equal = {NINE: ["2027-03-01T23:00:00+14:00", "2027-02-28T21:00:00-12:00"], "open": ["open"]}.get(
         wanted, ["1.5", 1.5]
     )
@@ -275,5 +295,6 @@ async def test_a_check_by_ranges_finds_what_the_exact_check_finds(cosmos, wanted
     await commit(cosmos, *(create(str(number), at=value) for number, value in enumerate(values)))
     monkeypatch.setattr(cosmos_module, "_MOST_PARAMETERS", 0)
 
-    matching = await cosmos.store.find(cosmos.partition, AnyOf([filter_of({"at": wanted})]), limit=9)
+    where = filter_of({"at": wanted})
+    matching = await cosmos.store.find(cosmos.partition, AnyOf([where]) if is_check else where, limit=9)
     assert sorted(document.id for document in matching) == [str(number) for number in range(len(equal))]
