@@ -17,7 +17,9 @@ from shared.idempotency import (
     lift_refusal,
     open_claims,
 )
-from shared.operations.failed_messages.copies.prediction import Advice, predict, read_only
+from shared.operations.failed_messages.copies.prediction import Advice, Prediction, predict, read_only
+from shared.operations.failed_messages.repair.results import Result
+from shared.operations.risks import Risk, RiskKind
 from shared.operations.text import with_arguments
 from shared.stores.memory import MemoryStore
 from tests.support import examples, hotel
@@ -101,3 +103,40 @@ async def test_an_open_claim_is_resubmitted_and_a_dry_run_does_not_change_it() -
     assert (await advice(consumer, message))[0] is Advice.SEND
     assert [type(each) for each in await read_only(consumer).consume_all([message] * 2)] == [Stale] * 2
     assert await store.read("1", claim.document.id) == before
+
+
+async def test_a_processed_message_is_done_even_if_its_marker_is_due_for_renewal(consumer, clock) -> None:
+    renewing = replace(consumer, renews=True)
+    order = examples.delivery(attempt=2, enqueued_at=clock.now())
+    await renewing.consume(order)
+    clock.advance(KEPT.total_seconds() - 1)
+    assert (await advice(renewing, order))[0] is Advice.DONE
+
+
+async def test_a_risk_replaces_a_reassurance_but_no_other_reason(consumer, clock) -> None:
+    new = examples.delivery(enqueued_at=clock.now())
+    old = examples.delivery(enqueued_at=clock.now() - KEPT)
+    reassuring, warning = await predict(consumer, [[new], [old]], beyond_retention=True)
+
+    assert reassuring.text == "Not previously processed."
+    assert reassuring.with_risk(RiskKind.OVERWRITE, "A risk.").text == "A risk."
+    assert warning.with_risk(RiskKind.OVERWRITE, "A risk.").text == f"{warning.why} A risk."
+
+
+RISK = Risk(RiskKind.OVERWRITE, "A risk.")
+
+
+@pytest.mark.parametrize(
+    ("prediction", "remarks"),
+    [
+        (Prediction(Advice.SEND, "Why.").with_remark("A remark."), ["A remark."]),
+        (Prediction(Advice.SEND, "Why.").with_remark(""), []),
+        (Prediction(Advice.DONE, "Why.").with_remark("A remark."), []),
+        (Prediction(Advice.SEND, "Why.", risks=(RISK,)), ["A risk."]),
+        (Prediction(Advice.SKIP, "Why.", risks=(RISK,)), ["Why."]),
+        (Prediction(Advice.SKIP, "Why."), []),
+    ],
+)
+def test_a_result_has_remarks_only_on_a_copy_or_on_a_refused_risk(prediction, remarks) -> None:
+    """The audit trail keeps the original of a message with a remark, and a long report still prints the remark."""
+    assert Result.of("orders:1", prediction).remarks == remarks

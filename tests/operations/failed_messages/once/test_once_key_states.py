@@ -15,6 +15,7 @@ from azure.servicebus import ServiceBusMessage
 from shared.app import IdempotentApp, Runtime, Topology
 from shared.operations.environment.services import Services
 from shared.operations.errors import ServiceUnavailable
+from shared.operations.next_steps import IRREVERSIBLE
 from tests.operations.endings.stage import MINUTE, Clock
 from tests.support import routes
 from tests.support.console import console_for
@@ -232,7 +233,10 @@ async def test_release_frees_the_crashed_keys_that_were_listed_with_it_and_no_ot
 
     listed = await stopped_keys(hotel)
     release = listed["m-2"]["next_step"]["otherwise"]["otherwise"]
-    assert release["command"] in (await hotel.cli("status")).out
+    status = " ".join((await hotel.cli("status")).out.split())
+    assert release["command"] in status
+    assert f"stays stopped. {IRREVERSIBLE}" in status
+    assert "stays stopped. The command covers only the oldest" not in status
 
     await hotel.cli.json("effects", "resolve", listed["m-4"]["name"], paying.name, "--done", "null", *WHY)
     await stop_by_crash(paying, 6, minute=19.5)  # This instance's clock is behind.

@@ -8,7 +8,7 @@ import asyncio
 import base64
 import json
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import UTC, datetime, timedelta
 from types import SimpleNamespace
 
@@ -21,7 +21,12 @@ from azure.storage.queue import QueueServiceClient
 from shared.app import IdempotentApp, Topology
 from shared.operations.audit.trail import RESUBMITTED, find_actions
 from shared.operations.environment.services import Services
+from shared.operations.failed_messages.copies.edits import Edit
+from shared.operations.failed_messages.model import open_by_name
 from shared.operations.failed_messages.once import poison_receiver
+from shared.operations.failed_messages.once.planner import Planner
+from shared.operations.failed_messages.sources import once_queues
+from shared.operations.failed_messages.sources.dead_letters import DeadLetters
 from shared.parking.storage_account import API_VERSION
 from tests.operations.conftest import hotel_for
 from tests.support import routes
@@ -316,6 +321,27 @@ async def test_the_provider_gets_these_keys(payments, case):
     has_queues_ids = case.queue == STORAGE and case.key_from == "id"
     assert tuple(NEW if has_queues_ids else key for key in dict.fromkeys(provider.keys)) == case.keys
     assert provider.runs == case.runs
+
+
+@pytest.mark.parametrize("case", [Case(MISMATCH, PLAIN, "id", "id")], ids=str)
+async def test_a_queue_without_duplicate_detection_gets_the_chosen_id_itself(payments, case):
+    await payments.fail()
+    await payments.hotel.cli.json("parked", "resubmit", "--all", *payments.edit(case.edit), *WHY)
+    assert [copy.message_id for copy in await payments.hotel.queued(case.function)] == ["chosen"]
+
+
+@pytest.mark.parametrize("case", [Case(DEAD, PLAIN, "body")], ids=str)
+async def test_every_copy_of_a_message_without_an_id_gets_the_same_one(payments, case):
+    await payments.fail()
+    services = Services.of(app, payments.hotel.services.target)
+    message = await open_by_name(DeadLetters(services), f"{case.function}:1")
+    without_id = replace(message, delivery=replace(message.delivery, message_id=None))
+    planner = Planner(services, once_queues.by_name(services)[case.function], Edit(), False, is_parked=False)
+
+    ids = [(await planner.plan(without_id))[0].outgoing.message_id for _ in range(2)]
+    await services.close()
+
+    assert ids[0] == ids[1] is not None
 
 
 @pytest.mark.parametrize("case", [case for case in CASES if case.refusal], ids=str)

@@ -296,6 +296,7 @@ async def test_a_queue_that_the_app_reads_is_not_changed(shop):
     shop.poison(1, queue="watched-poison")
     [group] = (await shop.cli.json("status", code=1))["groups"]
     assert "report_failure reads watched-poison" in group["next_step"]["advice"]
+    assert "otherwise" not in group["next_step"]
     for action in ("resubmit", "discard"):
         refused = await shop.cli.json("dead-letters", action, "--consumer", "watched-poison", *WHY, code=2)
         assert "report_failure reads watched-poison" in refused["error"]
@@ -402,6 +403,13 @@ async def test_a_copy_that_may_get_another_key_is_a_risk_whose_option_is_printed
 
     await shop.cli.json(*with_reason(step["otherwise"]["arguments"]))
     assert (shop.length(queue), shop.length(f"{queue}-poison")) == (1, 0)
+
+
+@pytest.mark.parametrize(("second", "is_offered"), [(b"{}", True), (b"\xff", False)], ids=["no key", "not UTF-8"])
+async def test_status_names_the_risk_of_a_later_message_if_that_can_be_sent(shop, second, is_offered):
+    shop.add(shop.text(label(1)), shop.text(second))
+    [group] = (await shop.cli.json("status", code=1))["groups"]
+    assert ("--accept-risk" in group["next_step"]["otherwise"]["arguments"]) == is_offered
 
 
 async def test_an_old_message_needs_beyond_retention(shop):
@@ -632,6 +640,24 @@ async def test_messages_that_another_command_hides_are_counted_and_need_attentio
     assert group["count"] == (await shop.cli.json("dead-letters", "list", *LABELS))["count"] == 1
     assert "1 hidden message" in (await shop.cli.json("dead-letters", "resubmit", *LABELS, *WHY, code=1))["notes"][0]
     assert (await shop.cli.json("dead-letters", "discard", name, *WHY, code=1))["counts"] == {"unavailable": 1}
+
+
+async def test_a_hidden_message_whose_discard_was_interrupted_is_not_called_finished(shop):
+    [name] = shop.poison(1)
+
+    async def lose_removal(request, forward):
+        if request.method == "DELETE":
+            raise ServiceResponseError("Connection reset.")
+        return await forward()
+
+    shop.intercept = lose_removal
+    assert (await shop.cli.json("dead-letters", "discard", name, *WHY, code=3))["counts"] == {"unknown": 1}
+    shop.intercept = None
+    shop.end_periods()
+    shop.queues.get_queue_client(POISON).receive_message(visibility_timeout=600)
+
+    for options in (["--dry-run"], WHY):
+        assert (await shop.cli.json("dead-letters", "discard", name, *options, code=1))["counts"] == {"unavailable": 1}
 
 
 async def test_the_console_resubmits_only_the_messages_of_its_preview(shop):

@@ -4,21 +4,23 @@ import asyncio
 from contextlib import aclosing
 from datetime import timedelta
 from types import SimpleNamespace
+from unittest.mock import AsyncMock
 from uuid import UUID
 
 import pytest
 from azure.servicebus import ServiceBusMessage
-from azure.servicebus.aio import ServiceBusClient
+from azure.servicebus.aio import ServiceBusClient, ServiceBusReceiver
 from azure.servicebus.amqp import AmqpAnnotatedMessage
-from azure.servicebus.exceptions import MessageLockLostError
+from azure.servicebus.exceptions import MessageAlreadySettled, MessageLockLostError, ServiceBusError
 
 from local.amqp import AmqpError
 from local.service_bus import ServiceBus
 from shared.app import Service
+from shared.operations.audit.earlier_try import FINISHED_EARLIER
 from shared.operations.audit.trail import Audit
 from shared.operations.environment.services import Services
 from shared.operations.environment.target import Target
-from shared.operations.errors import InvalidRequest
+from shared.operations.errors import InvalidRequest, ServiceUnavailable
 from shared.operations.failed_messages.amqp_values import decoded
 from shared.operations.failed_messages.model import Selection
 from shared.operations.failed_messages.repair.resubmission import Resubmission
@@ -215,6 +217,37 @@ async def test_expiring_locks_neither_hide_a_message_nor_cause_an_endless_wait(
     assert sorted(abandoned) == released
 
 
+def refused_by_the_broker():
+    condition = SimpleNamespace(condition=b"amqp:not-allowed")
+    return ServiceBusError("Not allowed.", error=condition)
+
+
+@pytest.mark.parametrize(
+    ("error", "is_locked", "is_disconnected"),
+    [
+        (ValueError("The receiver is closed."), True, True),
+        (ServiceBusError("Its link is None."), True, True),
+        (refused_by_the_broker(), True, False),
+        (MessageAlreadySettled(action="complete"), True, False),
+        (ValueError("A peeked message cannot be settled."), False, False),
+    ],
+    ids=["closed", "closed meanwhile", "refused", "settled", "peeked"],
+)
+async def test_a_failed_removal_is_a_lost_connection_only_if_the_receiver_was_closed(
+    hotel, monkeypatch, error, is_locked, is_disconnected
+):
+    await hotel.dead_letter(ServiceBusMessage(booking("1"), message_id="m"))
+    source = dead_letters.DeadLetters(hotel.services)
+    monkeypatch.setattr(ServiceBusReceiver, "complete_message", AsyncMock(side_effect=error))
+
+    async with aclosing(source.open(await source.find(Selection(consumer="bookings")), lock=is_locked)) as batches:
+        [message] = await anext(batches)
+        with pytest.raises((ServiceUnavailable, InvalidRequest, ValueError)) as raised:
+            await message.remove("Discarded")
+
+    assert isinstance(raised.value.__cause__, ConnectionAbortedError) == is_disconnected
+
+
 async def test_a_full_queue_is_named_and_keeps_the_dead_letter(hotel, monkeypatch):
     def refuse(*_):
         raise AmqpError("amqp:resource-limit-exceeded", "The maximum entity size has been reached or exceeded.")
@@ -223,3 +256,44 @@ async def test_a_full_queue_is_named_and_keeps_the_dead_letter(hotel, monkeypatc
     monkeypatch.setattr("local.service_bus.queue.Queue.send", refuse)
     ran = await hotel.cli("dead-letters", "resubmit", "--all", *WHY)
     assert (ran.code, "is probably full" in ran.err, hotel.counts()) == (3, True, (0, 1))
+
+
+async def test_named_dead_letters_are_found_however_far_apart_they_are(hotel):
+    await hotel.dead_letter(*(ServiceBusMessage(booking("1"), message_id=f"m{n}") for n in range(5)))
+    done = await hotel.cli.json("dead-letters", "discard", "bookings:1", "bookings:5", "--dry-run")
+    assert [each["name"] for each in done["results"]] == ["bookings:1", "bookings:5"]
+
+
+async def test_an_id_that_looks_like_a_name_in_a_missing_queue_selects_its_message(hotel):
+    await hotel.dead_letter(ServiceBusMessage(booking("1"), message_id="order:7"))
+    [result] = (await hotel.cli.json("dead-letters", "discard", "order:7", "--dry-run"))["results"]
+    assert (result["name"], result["detail"]) == ("bookings:1", "The audit trail keeps a copy.")
+
+
+async def test_a_missing_name_does_not_stop_the_others_and_is_the_only_error(hotel):
+    await hotel.dead_letter(ServiceBusMessage(booking("1"), message_id="m"))
+
+    alone = await hotel.cli("dead-letters", "resubmit", "bookings:9", "--new-id", "n", *WHY)
+    assert (alone.code, "Not found: bookings:9" in alone.err, "0 are selected" in alone.err) == (2, True, False)
+
+    both = await hotel.cli.json("dead-letters", "resubmit", "bookings:1", "bookings:9", *WHY, code=2)
+    assert (outcomes(both), hotel.counts()) == (["resubmitted"], (1, 0))
+
+
+async def test_a_repeated_edit_of_one_message_succeeds_and_sends_nothing(hotel):
+    await hotel.dead_letter(ServiceBusMessage(booking("1"), message_id="m"))
+    command = ("dead-letters", "resubmit", "bookings:1", "--new-id", "n", *WHY)
+    await hotel.cli.json(*command)
+
+    again = await hotel.cli.json(*command)
+
+    assert (outcomes(again), again["notes"], hotel.counts()) == ([FINISHED_EARLIER], [], (1, 0))
+
+
+async def test_messages_of_several_removed_consumers_go_to_a_successor_only_by_name(hotel):
+    names = [await hotel.park(booking("1"), consumer, consumer) for consumer in ("kiosk", "lobby")]
+    to_portal = ("--to", "portal", *WHY)
+
+    assert "several consumers" in (await hotel.cli("parked", "resubmit", "--all", *to_portal)).err
+    await hotel.cli.json("parked", "resubmit", *names, *to_portal)
+    assert await hotel.nights("1") == 2

@@ -5,7 +5,10 @@ from unittest.mock import patch
 import pytest
 
 from shared.cli.terminal.invocation import ExitCode
+from shared.operations.environment.app_code import AppCode
+from shared.operations.errors import InvalidRequest
 from shared.operations.failed_messages.model import Selection
+from shared.operations.failed_messages.repair.selection import require_one_partition
 from shared.operations.failed_messages.sources.parked import ParkedEvents
 from shared.parking.reading import ParkedRows
 from tests.support.hotel import booking
@@ -138,3 +141,30 @@ async def test_a_command_that_changes_a_call_searches_beyond_the_limit_of_explai
     await reject(hotel, booking("1", fault="Refused"), "m1")
     name = await reject(hotel, booking("2", fault="Unaccounted"), "m2")
     assert (await hotel.cli.json("effects", "close", name, *WHY))["message_id"] == "m2"
+
+
+async def test_a_cause_selects_the_descriptions_that_contain_it(hotel):
+    name = await hotel.park(booking("1"), "a", description="The room is closed.")
+    await hotel.park(booking("1"), "b", description="The card was declined.")
+    assert await listed(hotel, "parked", "list", "--cause", "closed") == {name}
+
+
+async def test_an_id_in_two_partitions_is_ambiguous_unless_its_messages_are_named(hotel):
+    names = [await hotel.park(booking(room), "m") for room in "12"]
+    discard = ("parked", "discard", "--dry-run")
+
+    assert "is ambiguous" in (await hotel.cli(*discard, "--message-id", "m")).err
+    for selection in (["--all"], [*names, "--message-id", "m"]):
+        assert (await hotel.cli.json(*discard, *selection))["counts"] == {"discarded": 2}
+
+
+async def test_an_id_is_ambiguous_if_the_partitions_of_its_messages_cannot_be_read(hotel):
+    for nights in (1, 2):
+        await hotel.park(booking("1", nights=nights), "m")
+    source = ParkedEvents(hotel.services)
+    messages = await source.find(Selection())
+
+    AppCode.begin()
+    AppCode.current().given_up.add("portal")
+    with pytest.raises(InvalidRequest, match="is ambiguous"):
+        await require_one_partition(source, Selection(message_id="m"), messages)
