@@ -334,7 +334,7 @@ class _Queue:
             count = _PEEKED_PER_WANTED * passed
 
     async def _page(self, start: int, count: int) -> _Page:
-        if self._peeks >= _MAX_PEEKS_PER_RECEIVER and not self._locked:
+        if self._peeks >= _MAX_PEEKS_PER_RECEIVER:  # A queue that is peeked at holds no locks.
             await self._close_receiver()
         self._peeks += 1
 
