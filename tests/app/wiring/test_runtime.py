@@ -17,9 +17,11 @@ from pydantic import BaseModel
 
 from local.cosmos import Cosmos
 from local.service_bus import ServiceBus
-from shared import Delivery, Duplicate, Effect, Processed, Reason, Stale, State, TransientFailure, Versions
+from shared import Delivery, Duplicate, Effect, Holding, Processed, Reason, Stale, State, TransientFailure, Versions
 from shared.app import Adapters, Connections, IdempotentApp, Runtime, openapi_document
+from shared.app.wiring.host_errors import InvocationFailed, invoke
 from shared.stores.memory import MemoryStore
+from shared.telemetry.causes import CauseLog
 from shared.testing import Harness
 
 from ..bank import BODY, Balance, Deposit, deposit
@@ -264,3 +266,44 @@ def test_openapi_follows_the_declarations(app, required_options):
     for part, model in ((path["put"]["requestBody"], "Deposit"), (path["put"]["responses"]["202"], "Balance")):
         assert part["content"]["application/json"]["schema"] == {"$ref": f"#/components/schemas/{model}"}
         assert "amount" in document["components"]["schemas"][model]["properties"]
+
+
+async def test_an_exception_that_is_its_own_cause_is_described_once():
+    async def fail():
+        error = KeyError()
+        raise error from error
+
+    with pytest.raises(InvocationFailed) as raised:
+        await invoke(CauseLog("book"), fail)
+    assert str(raised.value).count("KeyError") == 1
+
+
+class Named(BaseModel):
+    id: str
+
+
+def keep_state(message: Named) -> State:
+    return State(message, {"valid": 1}[message.id])
+
+
+async def create_document(message: Named, work):
+    work.create({"id": message.id, "version": {"valid": 1}[message.id]})
+
+
+@pytest.mark.parametrize("handler", [create_document, keep_state])
+async def test_a_put_that_keeps_failing_is_never_rejected_because_nothing_would_keep_it(handler):
+    app = IdempotentApp(database="bank")
+    accounts = app.container("accounts", partition_key="/account")
+    options = {"holding": Holding(seconds=0, tries=2), "latest_state": handler is keep_state}
+    app.on_queue("balances", container=accounts, partition="id", **options)(handler)
+    app.resource("balances/{id}", name="balance", container=accounts, model=Named, writable=True, created_by="balances")
+    consumer = Runtime(app, {}, MEMORY).resources["balance"].created_by.consumer
+
+    def put(id):
+        return consumer.consume(Delivery(source="balances", message_id=id, body=json.dumps({"id": id}).encode()))
+
+    with pytest.raises(KeyError):
+        await put("failing")
+    assert isinstance(await put("valid"), Processed)
+    with pytest.raises(KeyError):
+        await put("failing")
