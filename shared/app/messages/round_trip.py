@@ -112,7 +112,7 @@ def _differences(value: Any, back: Any, field: str) -> Iterator[tuple[str, str |
             yield from _differences_in_fields(value, back, names_back)
         else:
             yield field, _OTHER_CLASS
-    elif isinstance(value, Mapping) and isinstance(back, Mapping) and len(value) == len(back):
+    elif isinstance(value, Mapping) and isinstance(back, Mapping):
         yield from _differences([*value.values()], [*back.values()], field)
     elif isinstance(value, list | tuple) and isinstance(back, list | tuple) and len(value) == len(back):
         for item, item_back in zip(value, back, strict=True):

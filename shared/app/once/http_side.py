@@ -31,7 +31,7 @@ class HttpSide:
     def __init__(self, declaration: OnceDeclaration, trigger: str | None, message: Any, others: Iterable[Any]) -> None:
         """`message` is the argument of `identity`, and `others` are the remaining arguments."""
         request: Any = next(filter(is_request, (message, *others)), None)
-        routed = None if trigger or request is None else is_routed_to(declaration.function, request)
+        routed = None if trigger else is_routed_to(declaration.function, request)
 
         self.request = request
         self.is_routed = routed is True
