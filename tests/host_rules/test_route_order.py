@@ -65,6 +65,8 @@ def test_an_ordinary_route_that_gets_no_request_counts_as_hidden(first, later):
         ("a/{page=1}", "a", True),
         ("a/{page:int=new}", "a", False),
         ("a/{page}", "a/{number?}", False),
+        ("a/{page?}", "a/{number?}", True),
+        ("a/{page:int?}", "a", True),
         ("a/{page?}", "a/{*rest}", False),
         ("{*path:int}", "new", False),
     ],
@@ -78,6 +80,14 @@ def test_a_route_is_hidden_only_where_dotnet_is_certain_to_agree(first, later, i
 )
 def test_a_webhook_that_gets_only_its_handshake_is_hidden(first, later, is_hidden):
     assert Route("{id}", frozenset(first)).hides(Route("new", frozenset(later))) == is_hidden
+
+
+def test_a_route_for_one_method_does_not_hide_a_route_for_all():
+    assert not Route("{id}", frozenset({"POST"})).hides(Route("new", frozenset()))
+
+
+def test_a_constraint_does_not_judge_an_optional_value_that_is_absent():
+    assert parse_template("a/{page:int?}").match("/a") == {}
 
 
 def answering(name):

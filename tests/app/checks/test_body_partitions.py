@@ -9,7 +9,7 @@ from typing import Annotated, TypedDict
 from uuid import UUID
 
 import pytest
-from hypothesis import given
+from hypothesis import given, settings
 from hypothesis import strategies as st
 from pydantic import AliasChoices, BaseModel, ConfigDict, Field, StringConstraints, TypeAdapter, create_model
 
@@ -109,6 +109,10 @@ def parse(delivery):
     return Plain(UUID(json.loads(delivery.body)["owner"]))
 
 
+def parse_to_dict(delivery):
+    return {"owner": parse(delivery).owner}
+
+
 TEXTS = st.text("aB 7é", min_size=1).filter(str.strip)
 UUIDS = st.tuples(st.uuids(), st.sampled_from([str, str.upper, lambda text: text.replace("-", "")])).map(
     lambda pair: pair[1](str(pair[0]))
@@ -131,12 +135,15 @@ FIELDS = {
     "a TypedDict": (Typed, "owner", "owner", UUIDS, False),
     "the delivery": (Delivery, "content_type", "owner", TEXTS, False),
     "parse=": (Plain, "owner", "owner", UUIDS, False),
+    "parse= to a dict": (dict, "owner", "owner", UUIDS, False),
 }
+PARSERS = {"parse=": parse, "parse= to a dict": parse_to_dict}
 
 
 def prescribed(text, message_type):
     """Evaluate the selector that an error prescribes."""
-    names = {"BodyField": BodyField, "TypeAdapter": TypeAdapter, "parse": parse, message_type.__name__: message_type}
+    names = {"BodyField": BodyField, "TypeAdapter": TypeAdapter, message_type.__name__: message_type}
+    names |= {parser.__name__: parser for parser in PARSERS.values()}
     return eval(re.search("`(.*)`", text)[1], names)  # noqa: S307
 
 
@@ -149,11 +156,13 @@ async def stored_by(app, *bodies):
 
 
 @pytest.mark.filterwarnings("ignore::shared.testing.report.LikelyMistakeWarning")
-@given(st.sampled_from(list(CHECKS)), st.sampled_from(list(FIELDS)), st.data())
+@pytest.mark.parametrize("field", FIELDS)
+@settings(max_examples=4)
+@given(kind=st.sampled_from(list(CHECKS)), data=st.data())
 async def test_the_prescribed_selector_keeps_each_partition_and_key(kind, field, data):
     message_type, path, name, values, is_unconverted = FIELDS[field]
     body = {name: data.draw(values)}
-    declare = {"kind": kind, "message_type": message_type} | ({"parse": parse} if field == "parse=" else {})
+    declare = {"kind": kind, "message_type": message_type} | ({"parse": PARSERS[field]} if field in PARSERS else {})
 
     selector = prescribed(refusal(create_app("banks/{bank}", path, **declare)), message_type)
 

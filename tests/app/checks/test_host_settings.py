@@ -168,6 +168,11 @@ def test_the_host_json_of_the_sample_and_of_new_projects_is_safe():
     assert named(whole_app(), ROOT) == []
 
 
+def test_a_short_function_timeout_makes_only_a_short_lock_renewal_safe(folder):
+    write(folder, {RENEWAL: "00:02:00", FREQUENCY: 5}, functionTimeout="00:02:00")
+    assert named(whole_app(), folder) == [FREQUENCY]
+
+
 def test_a_setting_that_the_host_ignores_is_not_reported(folder):
     settings = {FREQUENCY: 5, "eventHubs.enableCheckpointing": False, PER_SESSION: 4}
     write(folder, settings, concurrency={"dynamicConcurrencyEnabled": True})

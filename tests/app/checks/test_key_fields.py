@@ -142,6 +142,13 @@ async def test_each_option_either_refuses_a_type_or_recognises_a_copy(name):
         assert (first, type(copy)) == (Processed([partition, list(map(repr, identity))]), Duplicate), option
 
 
+async def test_an_entity_that_is_the_partition_may_have_any_type_that_the_partition_accepts():
+    versions = Versions(lambda _: 1, entity="value")
+    harness = Harness(app_for(message_with(float), key="/p:number", partition="value", versions=versions))
+
+    assert isinstance(await harness.send("q", {"owner": "o", "value": 1.5}), Processed)
+
+
 @pytest.mark.parametrize("annotation", [float, list[str]])
 def test_each_part_of_an_identity_must_be_one_value(annotation):
     with pytest.raises(DeclarationError, match="identity='value' must be"):

@@ -10,6 +10,7 @@ from shared.app import DeclarationError
 
 APP = """
 import functools
+import types
 import typing
 
 from shared.app import IdempotentApp, IdempotentBlueprint
@@ -33,6 +34,11 @@ def bare(handler):
 def renaming(handler):
     wrapper = bare(handler)
     wrapper.__name__ = handler.__name__
+    return wrapper
+
+def retrying(handler):
+    async def wrapper(message: dict, work):
+        return await handler(message, work) or await wrapper(message, work)
     return wrapper
 
 class Checked:
@@ -59,6 +65,7 @@ WRONG = {
     "above, with only the name copied": ["@renaming", "@queue('a')", PAY],
     "two above, one without wraps": ["@wrapping", "@bare", "@queue('a')", PAY],
     "above and below": ["@wrapping", "@queue('a')", "@wrapping", PAY],
+    "a wrapper that calls itself": ["@retrying", "@queue('a')", PAY],
     "a second message type": ["@queue('a', subject='R')", OTHER, "@wrapping", "@queue('a', subject='P')", PAY],
     "an object": ["@Checked", "@queue('a')", PAY],
     "an object with slots": ["@Slotted", "@queue('a')", PAY],
@@ -87,13 +94,19 @@ CORRECT = {
     "the name of a proxy": ["@queue('a')", PAY, "pay = Proxy()"],
     "a static method": ["@staticmethod", "@queue('a')", PAY],
     "the name of an object for another function": ["@queue('a')", PAY, OTHER, "pay = Checked(refund)"],
+    "the name of an object with a registry": ["@queue('a')", PAY, "pay = Checked(types.SimpleNamespace(pay=pay))"],
     "the name of a class that has the handler": ["@queue('a')", PAY, "pay = type('Pay', (), {'run': pay})"],
     "a partial": [PAY, "queue('a', function_name='x')(functools.partial(pay))"],
     "a loop": ["for name in 'ab':", "  @queue(name, function_name=name)", "  @wrapping", f"  {PAY}"],
 }
 
 
-SCOPES = {"module": "{}", "function": "def create():\n{}\ncreate()", "class": "class Handlers:\n{}"}
+SCOPES = {
+    "module": "{}",
+    "function": "def create():\n{}\ncreate()",
+    "global name": "def create():\n  global pay\n{}\ncreate()",
+    "class": "class Handlers:\n{}",
+}
 
 
 def index(lines, scope, monkeypatch):

@@ -1,5 +1,7 @@
 """Tests how the decorators handle nested, numeric and hierarchical partition keys."""
 
+from uuid import UUID
+
 import pytest
 from pydantic import BaseModel
 
@@ -30,6 +32,7 @@ def app_with(key, **options):
         ("/hotel/code", {"partition": "code"}, {"hotel": {"code": "a"}}),
         ("/floor:number", {"partition": "floor"}, {"floor": 0}),
         (["/a", "/b:number"], {"partition": ("code", lambda _: 2)}, {"a": "a", "b": 2}),
+        (["/a", "/b:number"], {"partition": lambda _: ("a", 2)}, {"a": "a", "b": 2}),
         ("/id", {"partition": "code", "entity_id": "code"}, {}),
     ],
 )
@@ -60,6 +63,14 @@ def test_a_key_that_cannot_work_is_refused_at_import(key, options, remedy):
         app_with(key, **options)
 
 
+async def test_a_property_with_the_name_of_a_numeric_field_does_not_affect_the_partition():
+    harness = Harness(app_with("/floor:number", partition="floor"))
+
+    await harness.send("q", {"code": "a", "floor": 0}, properties={"floor": "ground"})
+
+    assert await harness.documents("c") == [{"id": "a", "floor": 0}]
+
+
 async def test_a_latest_state_can_have_a_partition_of_its_own():
     app = IdempotentApp(database="d")
 
@@ -79,3 +90,10 @@ async def test_a_resource_with_a_numeric_partition_key_requires_a_matching_numer
     responses = [await harness.request("PUT", f"floors/{id}", {"code": "a", "floor": 7}) for id in ids]
     assert [response.status_code for response in responses] == [201, 400, 404, 404]
     assert await harness.get("c", 7, "7") == {"id": "7", "code": "a", "floor": 7}
+
+
+async def test_a_queues_partition_function_must_convert_its_value_itself():
+    harness = Harness(app_with("/hotel", partition=lambda _: UUID(int=7)))
+
+    with pytest.raises(TypeError, match="must be a str, not UUID"):
+        await harness.send("q", {"code": "a", "floor": 0})

@@ -3,6 +3,7 @@
 import pytest
 
 from shared.app import DeclarationError, IdempotentApp
+from shared.idempotency.diagnostics.mistakes import warn_once
 from shared.testing import Harness
 
 HUB = {"connection": "Hubs", "event_hub_name": "doors"}
@@ -60,6 +61,18 @@ def test_separate_readers_are_accepted(trigger, first, change):
     assert len(app.get_functions()) == 2
 
 
+@pytest.mark.parametrize(("output", "target"), [("event_hub_output", HUB), ("cosmos_db_output", FEED)])
+def test_two_functions_may_write_to_one_place(output, target):
+    app = IdempotentApp()
+    for name in ("first", "second"):
+        write = getattr(app, output)(arg_name="$return", **target)(lambda items: None)
+        app.function_name(name)(app.queue_trigger("items", name, "Storage")(write))
+
+    Harness(app)
+
+    assert len(app.get_functions()) == 2
+
+
 def test_a_plain_function_cannot_share_a_consumers_group():
     app = IdempotentApp(database="shop")
 
@@ -81,6 +94,7 @@ def test_a_setting_that_disables_one_function_does_not_decide_whether_a_test_pas
 
 @pytest.mark.parametrize(("is_disabled", "errors"), [("false", 1), ("true", 0)])
 def test_names_that_only_a_setting_makes_equal_are_logged(is_disabled, errors, monkeypatch, caplog):
+    warn_once.cache_clear()
     monkeypatch.setenv("Hub", "doors")
     monkeypatch.setenv("AzureWebJobs_second_Disabled", is_disabled)
 

@@ -92,3 +92,15 @@ def test_a_blueprint_on_a_plain_app_decides_for_itself():
     app = func.FunctionApp()
     app.register_functions(declare(IdempotentBlueprint(database="bank", strict=False), subject="card.*"))
     assert app.get_functions()
+
+
+@pytest.mark.parametrize("order", [list, reversed])
+def test_a_strict_blueprint_on_a_plain_app_does_not_refuse_the_mistake_of_another(order):
+    strict = declare(IdempotentBlueprint(database="bank"), "loans")
+    lenient = declare(IdempotentBlueprint(database="bank", strict=False), "cards", subject="card.*")
+    app = func.FunctionApp()
+    for blueprint in order([strict, lenient]):
+        app.register_functions(blueprint)
+
+    with pytest.warns(LikelyMistakeWarning, match=STAR):
+        Harness(app)

@@ -9,6 +9,7 @@ from pydantic import BaseModel
 
 from shared.app import Adapters, DeclarationError, IdempotentApp, Runtime
 from shared.idempotency import BodyField, Processed, Reason, Stale, TransientFailure, Versions
+from shared.idempotency.diagnostics.mistakes import warn_once
 from shared.stores.memory import MemoryStore
 from shared.testing import Harness
 from tests.support.counter import delivery
@@ -75,6 +76,17 @@ def test_consumers_that_count_one_entity_separately_are_refused(first, second, i
         getattr(app, decorator)(*source, **common | {"versions": PLAIN} | options | own)(handle)
 
     assert ("their own version counters" in (refusal_of(app) or "")) == is_refused
+
+
+def test_without_strict_consumers_that_each_count_a_whole_partition_are_logged(caplog):
+    warn_once.cache_clear()
+    app = IdempotentApp(database="shop", strict=False)
+    orders = app.container("orders", partition_key="/tenant")
+    for name in ("updated", "cancelled"):
+        app.on_queue(name, function_name=name, container=orders, partition="tenant", versions="version")(handle)
+
+    assert app.get_functions()
+    assert "their own version counters" in caplog.text
 
 
 class Note(BaseModel):

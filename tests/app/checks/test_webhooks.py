@@ -38,6 +38,16 @@ def test_each_remedy_is_accepted(options):
     assert with_webhook(IdempotentApp(ANONYMOUS, database="shop"), **options).get_functions()
 
 
+@pytest.mark.parametrize("decorator", ["on_http", "on_queue"])
+def test_another_trigger_of_an_anonymous_app_needs_no_verify(decorator):
+    app = IdempotentApp(ANONYMOUS, database="shop")
+    getattr(app, decorator)("orders", container=app.container("shops", partition_key="/shop"), partition="shop")(
+        receive
+    )
+
+    assert app.get_functions()
+
+
 def test_one_handler_may_declare_verify_for_its_source():
     app = with_webhook(IdempotentApp(ANONYMOUS, database="shop"), subject="Paid")
     assert with_webhook(app, subject="Refunded", verify=lambda request: True).get_functions()

@@ -253,7 +253,16 @@ async def test_a_ttl_that_was_cleared_stays_so(default):
 async def test_a_ttl_that_cannot_be_none_gets_its_default():
     desk = Desk()
     await desk.seed({"id": "d"})
-    assert (await desk.get("d", create_model("Hold", ttl=(int, 600)))).ttl == 600
+    assert (await desk.get("d", create_model("Hold", ttl=(int, 600), note=(str | None, "")))).ttl == 600
+
+
+async def test_an_absent_ttl_whose_default_is_none_is_not_set():
+    desk = Desk()
+    await desk.seed({"id": "d"})
+
+    hold = await desk.get("d", create_model("Hold", id=(str, ...), ttl=(int | None, None)))
+
+    assert hold.model_dump(exclude_unset=True) == {"id": "d"}
 
 
 @pytest.mark.parametrize(("arguments", "advice"), [(({}, 10), "pydantic model's class"), ((Account,), "its filter")])

@@ -3,6 +3,7 @@
 import dataclasses
 import json
 from collections.abc import Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from datetime import UTC, date, datetime, timedelta
 from decimal import Decimal
@@ -74,6 +75,10 @@ class Animal(BaseModel):
 
 class Dog(Animal):
     breed: str = "collie"
+
+
+class Puppy(Animal):
+    pass
 
 
 class Twin(BaseModel):
@@ -506,6 +511,29 @@ class Basket(BaseModel):
     pet: Animal | Hound = Field(union_mode="left_to_right")
 
 
+class Tidying(BaseModel):
+    sizes: Annotated[list[int], BeforeValidator(lambda sizes: sizes if isinstance(sizes, list) else [sizes])] = []
+    tags: Annotated[list[str] | None, AfterValidator(lambda tags: tags or None)] = None
+
+
+class Labelled(BaseModel):
+    labels: list[str] = Field(["new"], serialization_alias="tags")
+
+
+class Ticket(BaseModel):
+    """A field's name and a default look like parts of pydantic's schema."""
+
+    cls: str = "economy"
+    vehicle: dict[str, str] = {"type": "model"}
+
+
+Named = Annotated[
+    Animal,
+    BeforeValidator(lambda pet: Animal(name=pet) if isinstance(pet, str) else pet),
+    PlainSerializer(lambda pet: pet.name),
+]
+
+
 class Vault(BaseModel):
     pin: Revealed
     notes: Any = None
@@ -524,6 +552,7 @@ class Vault(BaseModel):
         (Envelope(details={"kennel": Kennel(pets=[Dog()])}), "Kennel.pets holds a subclass"),
         (Entry(change=Correction(cents=5)), "Entry.change would be read back as another class"),
         (Basket(pet=Hound()), "Basket.pet would be read back as another class"),
+        (Kennel(pets=[Puppy()]), "Kennel.pets would be read back as another class"),
         (Fee(cents=5), "Fee.cents would be read back as its default"),
         (Doubling(cents=5), "Doubling.cents would change each time"),
         (Swapped(), "Swapped.a would change each time"),
@@ -549,12 +578,61 @@ def test_an_error_names_the_class_the_field_and_the_fault(model, start):
         Box[SerializeAsAny[Animal]](item=Dog()),
         Box[UUID | str](item=UUID(int=1)),
         Box[float | Decimal](item=Decimal("0.1")),
+        Box[Named](item=Dog()),
+        Kennel.model_construct(pets=[{"name": "Rex"}]),
+        Tidying.model_construct(sizes=7),
+        Tidying.model_construct(tags=[]),
+        Labelled(),
+        Ticket(),
         dataclasses.make_dataclass("Unresolved", [("value", "Missing")])(1),
     ],
     ids=repr,
 )
 def test_a_value_that_loses_nothing_is_accepted(model):
     assert problem_of(model) is None
+
+
+@pytest.mark.parametrize(
+    ("model", "stored", "fault"),
+    [
+        (Kennel(pets=[Animal()]), {"pets": None}, None),
+        (Kennel(pets=[Animal()]), {"pets": [], "keepers": ["Ada"]}, None),
+        (Kennel(pets=[Dog()]), {"pets": [{"name": "Rex"}]}, "holds a subclass"),
+        (Box[list[Extras]](item=[Extras(pin=SecretStr("4711"))]), {"item": [{"pin": "**********"}]}, "holds a secret"),
+    ],
+    ids=["a first list", "an undeclared list", "a subclass that looks as stored", "a secret that looks as stored"],
+)
+def test_what_a_list_held_before_does_not_change_whether_it_is_refused(model, stored, fault):
+    problem = problem_of(model, stored)
+    assert fault in problem if fault else problem is None
+
+
+class Charging(BaseModel):
+    deposits: list[Deposit]
+
+    def model_post_init(self, _context):
+        self.deposits[0].cents += 1
+
+
+class Draining(BaseModel):
+    deposits: list[Deposit]
+
+    def __init__(self, **fields):
+        super().__init__(**fields)
+        fields["deposits"].clear()
+
+
+@pytest.mark.parametrize("is_stored", [False, True])
+@pytest.mark.parametrize("cls", [Charging, Draining])
+def test_a_models_own_method_cannot_change_it_or_its_json_during_the_check(cls, is_stored):
+    model = cls.model_construct(deposits=[Deposit(cents=5)])
+    written = to_json(model)
+    before = to_json(model)
+
+    with suppress(LikelyMistake):
+        MODELS.check(model, written, before if is_stored else None)
+
+    assert to_json(model) == written == before
 
 
 class Voucher(BaseModel):

@@ -212,3 +212,24 @@ async def test_a_handler_that_returns_a_response_fails_and_commits_nothing(respo
     with pytest.raises(TypeError, match=r"status= or respond=.*Refused"):
         await harness.request("POST", "shops/a")
     assert await harness.documents("shops") == []
+
+
+@pytest.mark.parametrize(
+    ("declared", "room"),
+    [({}, 98), ({"caller": lambda _: "ann"}, 99), ({"entity_id": "shop"}, 100)],
+    ids=["two markers", "one marker", "the marker is in the entity"],
+)
+async def test_a_request_may_write_as_many_documents_as_its_markers_leave_room_for(declared, room):
+    app, options = shop()
+
+    @app.on_http("shops/{shop}", **options, **declared)
+    async def stock(count: int, work: UnitOfWork) -> None:
+        for id in ("a", *map(str, range(count - 1))):
+            work.create({"id": id})
+
+    harness = Harness(app)
+    await harness.request("POST", "shops/a", room + 1)
+    assert await harness.documents("shops") == []
+
+    await harness.request("POST", "shops/a", room)
+    assert len(await harness.documents("shops")) == room

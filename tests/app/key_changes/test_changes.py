@@ -8,7 +8,7 @@ from shared import Duplicate, Effect, Ignore, Include, State
 from shared.app import Adapters, IdempotentApp, Runtime
 from shared.app.key_changes.changes import compare_keys
 from shared.app.key_changes.records import key_records
-from shared.idempotency import Delivery
+from shared.idempotency import Delivery, Occurrence
 from shared.stores.memory import MemoryStore
 
 FINGERPRINTS = {
@@ -120,3 +120,39 @@ def test_a_latest_state_may_get_another_source_because_it_has_no_keys():
         return app
 
     assert changed_parts(app_on("old"), app_on("new")) == []
+
+
+def app_named(name, kind):
+    app = IdempotentApp(database="bank")
+    options = {"name": name, "container": app.container("accounts", partition_key="/account")}
+
+    async def tick(occurrence: Occurrence, work): ...
+
+    async def book(message: dict, work): ...
+
+    def keep(message: dict) -> State: ...
+
+    if kind == "timer":
+        app.on_timer("0 0 * * * *", **options)(tick)
+    elif kind == "queue":
+        app.on_queue("payments", partition="account", **options)(book)
+    else:
+        app.on_event_hub("balances", partition="account", latest_state=True, **options)(keep)
+    return app
+
+
+@pytest.mark.parametrize(
+    ("before", "after", "timer"),
+    [("timer", "timer", "old"), ("latest state", "latest state", None), ("queue", "timer", None)],
+)
+def test_only_a_timer_that_is_renamed_has_steps_to_finish(before, after, timer):
+    recorded = {"keys": key_records(app_named("old", before).declarations)}
+
+    renaming, *_ = compare_keys(app_named("new", after).declarations, recorded).changes
+
+    assert (renaming.part, renaming.timer) == ("name", timer)
+
+
+def test_a_once_function_that_takes_a_consumers_name_is_told_what_its_keys_lack():
+    parts = changed_parts(app_named("pay", "queue"), app_with_once())
+    assert parts == ["container", "source", "identity", "partition"]

@@ -112,6 +112,7 @@ def test_another_spelling_of_an_absent_field_is_malformed(message_type, name):
         (Aliased, {"toll_cents": 40}),
         (Drive | Ferry, WRONG | {"kind": "drive"}),
         (Billed | Ferry, WRONG | {"invoice": 7}),
+        (list[Drive | Ferry | int], [7, WRONG | {"kind": "drive"}]),
         (list[Annotated[Drive | Ferry, Field(discriminator="kind")]], [{"kind": "ferry"}, WRONG | {"kind": "drive"}]),
     ],
 )
@@ -152,6 +153,11 @@ def test_a_name_that_hides_no_field_is_accepted(message_type, content):
 def test_a_body_of_another_shape_is_left_to_the_model(content):
     with pytest.raises(Malformed, match="Input should"):
         parse(Route, content)
+
+
+def test_a_body_that_fits_no_member_of_a_union_is_left_to_the_model():
+    with pytest.raises(Malformed, match="Input should be 'drive'"):
+        parse(Drive | Ferry, WRONG | {"kind": "walk"})
 
 
 async def test_a_copy_of_a_message_from_before_the_field_existed_is_a_duplicate():

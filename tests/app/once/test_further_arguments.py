@@ -2,6 +2,7 @@
 
 from typing import Annotated
 
+import azure.functions as func
 import httpx
 import pytest
 from fastapi import Depends, FastAPI, Form, Request, UploadFile
@@ -47,6 +48,13 @@ def test_a_method_and_a_function_with_a_trigger_can():
         app.once("mail", **ONCE)(lambda message, context: None)
     )
     assert app.get_functions()
+
+
+async def test_a_route_with_a_further_parameter_runs():
+    app = IdempotentApp()
+    refund = app.route("refunds")(app.once("refund", caller=None, **ONCE)(lambda req, context: "refunded"))
+
+    assert await Harness(app).call(refund, func.HttpRequest("POST", "/", body=b""), None) == "refunded"
 
 
 async def test_first_argument_compares_only_that():

@@ -1,6 +1,7 @@
 """A key serves only the caller, the request and the app that it was claimed for."""
 
 import asyncio
+import inspect
 import json
 from contextlib import suppress
 from dataclasses import replace
@@ -14,6 +15,7 @@ import pytest
 from fastapi import FastAPI, Header, HTTPException, Request
 
 from shared.app import DeclarationError, IdempotentApp
+from shared.app.once.messages import fingerprints_of
 from shared.idempotency import DeduplicationKey, Done, FingerprintMismatch, Reason, Refused, TransientFailure
 from shared.testing import Harness
 
@@ -175,6 +177,35 @@ async def test_fingerprint_decides_whether_the_query_and_the_path_are_compared(f
     assert await route.statuses(request(), *others) == [201, *statuses]
 
 
+async def test_a_helper_that_selects_the_content_of_a_request_may_serve_two_paths():
+    app = IdempotentApp()
+    refund = app.once("refund", identity=lambda _: "k", fingerprint=lambda _: "same", in_doubt="repeat")(
+        lambda req: req.url
+    )
+    harness = Harness(app)
+
+    first = await harness.call(refund, request(target="/api/refunds"))
+
+    assert await harness.call(refund, request(target="/api/credits")) == first
+
+
+async def test_a_route_answers_its_client_although_a_decorator_renames_its_parameter():
+    app = IdempotentApp()
+    refund = app.once("refund", identity=lambda _: "k", fingerprint="content", caller=None, in_doubt="repeat")(
+        lambda incoming: "refunded"
+    )
+
+    def renamed(req):
+        return refund(req)
+
+    vars(renamed).update(vars(refund), __signature__=inspect.signature(renamed))
+    app.route("refunds")(renamed)
+    harness = Harness(app)
+    await harness.call(renamed, request())
+
+    assert (await harness.call(renamed, request(target="/api/refunds?cents=200"))).status_code == 422
+
+
 async def test_a_helper_with_caller_raises_for_an_unknown_or_other_user():
     app = IdempotentApp()
     protect = app.once("invoice", identity=str, fingerprint=None, caller=user_of, in_doubt="repeat")
@@ -236,6 +267,40 @@ async def test_a_fastapi_route_compares_its_first_argument_beside_the_request():
     assert [response.status_code for response in responses] == [200, 200, 422]
 
 
+async def post_two_bodies(app, api):
+    async with httpx.AsyncClient(transport=httpx.ASGITransport(api), base_url="http://app.invalid") as client:
+        with Harness(app):
+            return [(await client.post("/orders", content=body)).status_code for body in (b"first", b"other")]
+
+
+async def test_a_fastapi_route_answers_its_client_although_an_azure_function_calls_it_too():
+    app, api = IdempotentApp(), FastAPI()
+
+    @api.post("/orders")
+    @app.once("order", identity=lambda _: "k", fingerprint="content", caller=None, in_doubt="repeat")
+    async def place(request: Request) -> None: ...
+
+    @app.route("old-orders")
+    async def forward(req):
+        await place(req)
+
+    assert await post_two_bodies(app, api) == [200, 422]
+
+
+async def test_a_fastapi_route_cannot_ignore_the_refusal_of_its_helper():
+    app, api = IdempotentApp(), FastAPI()
+
+    @app.once("save", identity=lambda _: "k", fingerprint="content", in_doubt="repeat")
+    async def save(request: Request) -> None: ...
+
+    @api.post("/orders")
+    async def place(request: Request) -> None:
+        await save(request)
+
+    with pytest.raises(FingerprintMismatch):
+        await post_two_bodies(app, api)
+
+
 def queue(name):
     return lambda app: app.queue_trigger("message", name, "Storage")
 
@@ -285,3 +350,17 @@ async def test_a_key_that_another_app_has_used_for_another_source_parks_the_mess
     assert len(runs) == 1
     parked = [(each.reason, "function app shop has" in each.description) for each in harness.rejected()]
     assert parked == [(Reason.FINGERPRINT_MISMATCH, True)] * is_parked
+
+
+async def test_the_commands_compute_the_fingerprint_that_a_triggers_key_has():
+    app = IdempotentApp()
+    work = queue("orders")(app)(app.once("work", identity=lambda _: "7", in_doubt="repeat")(lambda message: None))
+    declaration = app.declarations.once["work"].declaration
+    harness = Harness(app)
+    message = func.QueueMessage(body=b'{"cents": 500}')
+    await harness.call(work, message)
+
+    keys = harness._sandbox.once.runtime.once(declaration)
+    _, marker = await keys.read(DeduplicationKey.of("work", "once", "7").digest)
+
+    assert fingerprints_of(declaration, message) == (marker.fingerprint, marker.selected_fingerprint)

@@ -10,7 +10,7 @@ from shared.app import IdempotentApp
 from shared.idempotency import FingerprintMismatch, Malformed, TransientFailure
 from shared.testing import Harness
 
-from .triggers import Storage
+from .triggers import Storage, starlette_request
 
 
 def polled(**options):
@@ -34,8 +34,9 @@ def polled(**options):
         ({}, "prices.csv", 30, 4),
         ({"retention": timedelta(days=28)}, "prices.csv", 3, 4),
         ({}, func.HttpRequest("POST", "/", body=b""), 3, 4),
+        ({}, starlette_request({}), 3, 4),
     ],
-    ids=["frequent", "rare", "further apart than the retention", "a chosen retention", "a request"],
+    ids=["frequent", "rare", "further apart than the retention", "a chosen retention", "a request", "a stream"],
 )
 async def test_copies_for_four_months(options, argument, days_apart, runs):
     harness, import_file = polled(**options)
@@ -43,6 +44,22 @@ async def test_copies_for_four_months(options, argument, days_apart, runs):
         result = await harness.call(import_file, argument)
         await harness.advance(timedelta(days=days_apart))
     assert result == runs
+
+
+@pytest.mark.parametrize("fingerprint", ["content", len])
+async def test_a_route_whose_decorator_has_parsed_the_request_does_not_keep_its_key(fingerprint):
+    app = IdempotentApp(strict=True)
+    runs = []
+    protect = app.once("import", identity=str, fingerprint=fingerprint, caller=None, in_doubt="repeat")
+    import_file = protect(lambda req: runs.append(req))
+    app.route("imports")(import_file)
+    harness = Harness(app)
+
+    for _ in range(4):
+        await harness.call(import_file, "prices.csv")
+        await harness.advance(timedelta(days=20))
+
+    assert len(runs) == 2
 
 
 @pytest.mark.parametrize(("options", "runs"), [({}, 1), ({"retention": timedelta(days=28)}, 4)])

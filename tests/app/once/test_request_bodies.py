@@ -99,9 +99,9 @@ async def test_a_body_that_was_read_differs_from_any_other(headers, first, secon
     assert [await route.post(first, headers), await route.post(second, headers)] == ["saved", 422]
 
 
-def helper():
+def helper(key="k"):
     app = IdempotentApp()
-    save = app.once("save", identity=lambda _: "k", fingerprint="content", in_doubt="repeat")(lambda first: "saved")
+    save = app.once("save", identity=lambda _: key, fingerprint="content", in_doubt="repeat")(lambda first: "saved")
     return Harness(app), save
 
 
@@ -122,6 +122,24 @@ async def test_a_def_helper_says_that_it_cannot_wait_for_a_body_on_the_event_loo
         assert await asyncio.to_thread(save, Upload([b"1"], JSON, is_slow=True).request) == "saved"
         other = await asyncio.to_thread(save, Upload([b"2"], JSON, is_slow=True).request)
     assert other.status_code == 422
+
+
+@pytest.mark.parametrize("had_loop", [False, True], ids=["no loop", "a closed loop"])
+def test_a_def_helper_takes_a_body_that_has_arrived_without_an_event_loop(had_loop):
+    async def index():
+        return helper()
+
+    harness, save = asyncio.run(index()) if had_loop else helper()
+
+    with harness:
+        assert save(Upload([b"1"], JSON).request) == "saved"
+        assert save(Upload([b"2"], JSON).request).status_code == 422
+
+
+async def test_a_request_without_an_id_gets_400_without_waiting_for_its_body():
+    harness, save = helper(key=None)
+    response = await harness.call(save, Upload([b"1"], JSON, is_slow=True).request)
+    assert response.status_code == 400
 
 
 @pytest.mark.parametrize("headers", [JSON, FORM])

@@ -6,6 +6,7 @@ import azure.functions as func
 import pytest
 from azure.functions.meta import Datum
 from azure.functions.servicebus import ServiceBusMessageInConverter
+from azure.servicebus import ServiceBusMessage
 
 from shared.app import IdempotentApp
 from shared.app.once.messages import ID_PROPERTY, to_park
@@ -79,3 +80,11 @@ async def test_a_helper_sees_the_original_id_in_any_argument_and_its_caller_does
     for message in copy_and_original({}):
         await harness.call(order, message)
     assert (in_helper, in_caller, harness.rejected()) == (["first"], ["new", "first"], [])
+
+
+async def test_a_message_of_the_sdk_shows_its_original_id_too():
+    app = IdempotentApp()
+    read = app.once("read", identity=lambda _: "k", fingerprint=None, in_doubt="repeat")(lambda copy: copy.message_id)
+    copy = ServiceBusMessage(b"{}", message_id="new", application_properties={COPY_OF: "new first"})
+
+    assert await Harness(app).call(read, copy) == "first"

@@ -12,6 +12,7 @@ from shared.app.checks.azure_limits import deployment_problems
 from shared.app.checks.guarantees import weaknesses
 from shared.app.topology.limits import UNLIMITED_TTL
 from shared.app.topology.model import Topology
+from shared.app.topology.rules import NO_SUBJECT, NO_SUBJECT_RULE
 from shared.idempotency import State
 from shared.testing import Harness
 
@@ -100,6 +101,45 @@ def test_a_queue_without_detection_is_a_finding_only_for_a_consumer_that_relies_
 
     assert ("queue orders has no duplicate detection" in findings) == is_found
     assert "unread" not in findings
+
+
+def test_the_identity_of_a_hub_does_not_hide_the_finding_for_a_queue_of_the_same_name():
+    app = app_on({"queues": {"orders": NO_DETECTION}})
+
+    @app.on_event_hub("orders", container=app.declarations.containers["box"], partition="owner", identity="id")
+    async def count(message: dict, work): ...
+
+    assert "queue orders has no duplicate detection" in found(app)
+
+
+FOR_ALL = {"topology-default": {"sqlExpression": "1=1"}}
+PLACED = {"placed": BY_SUBJECT}
+UNLABELLED = {NO_SUBJECT_RULE: NO_SUBJECT}
+
+
+@pytest.mark.parametrize(
+    ("listed", "options", "expected"),
+    [
+        ({}, {}, []),
+        (FOR_ALL, {}, [FOR_ALL]),
+        (UNLABELLED, {}, []),
+        (PLACED | UNLABELLED, {}, [PLACED, UNLABELLED]),
+        (FOR_ALL, {"subject": "Placed"}, [PLACED, UNLABELLED]),
+        (FOR_ALL, {"subject": "Placed", "sessions": True}, [PLACED]),
+        (UNLABELLED, {"subject": "Placed", "sessions": True}, [UNLABELLED, PLACED]),
+    ],
+)
+def test_the_rules_of_an_existing_subscription_let_in_what_its_handler_takes(listed, options, expected):
+    subscription = {"rules": listed, "requiresSession": "sessions" in options}
+    topology = Topology.from_json({"topics": {"events": {"subscriptions": {"audit": subscription}}}})
+    app = IdempotentApp(database="shop", topology=topology)
+    box = app.container("box", partition_key="/owner")
+
+    @app.on_subscription("events", "audit", container=box, partition="owner", **options)
+    async def audit(message: dict, work): ...
+
+    merged = app.declarations.topology.to_json()["topics"]["events"]["subscriptions"]["audit"]
+    assert list(merged.get("rules", {}).values()) == [rule for named in expected for rule in named.values()]
 
 
 def test_the_worker_does_not_repeat_what_doctor_reports(caplog):

@@ -86,14 +86,18 @@ class SteppedClock(ManualClock):
                 await asyncio.sleep(0)
 
 
-async def test_handlers_run_together_without_the_default_executor_and_create_a_dependency_once():
+@pytest.mark.parametrize("has_own_loop", [False, True])
+async def test_handlers_run_together_without_the_default_executor_and_create_a_dependency_once(has_own_loop):
     asyncio.get_running_loop().set_default_executor(ThreadPoolExecutor(1))
     app, everyone, created = IdempotentApp(database="bank"), threading.Barrier(16), []
     client = app.dependency(lambda: created.append(threading.Event().wait(0.05)))
 
+    async def use_client():
+        return client.value
+
     def handler(message: dict, work):
         everyone.wait(LONG)
-        return client.value
+        return asyncio.run(use_client()) if has_own_loop else client.value
 
     consumer = consumer_of(handler, app)
     outcomes = await asyncio.gather(*(consumer.consume(delivery(owner=str(n))) for n in range(16)))

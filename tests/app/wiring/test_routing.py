@@ -41,6 +41,7 @@ from shared.idempotency import (
     Versions,
 )
 from shared.idempotency.config.routing import Routing
+from shared.idempotency.diagnostics.mistakes import warn_once
 from shared.idempotency.processing.identification import partition_of
 from shared.operations.failed_messages.copies.prediction import Advice, predict, read_only
 from shared.operations.failed_messages.identification import deliveries_of, key_of
@@ -404,6 +405,38 @@ async def test_an_id_that_is_reused_under_another_type_is_rejected(selector):
     assert isinstance(await harness.send("ledger", BODY, **typed("Deposited")), Duplicate)
 
 
+async def test_subject_from_alone_tells_apart_two_types_with_one_id():
+    harness = Harness(declare(new_app(), deposited, identity="account", subject_from=ApplicationProperty("type")))
+    await harness.send("ledger", BODY, properties={"type": "Deposited"})
+
+    other = await harness.send("ledger", BODY, properties={"type": "Withdrawn"})
+
+    assert other.reason is Reason.FINGERPRINT_MISMATCH
+
+
+@pytest.mark.parametrize(
+    ("options", "is_split"),
+    [
+        ({"subject": "Deposited"}, True),
+        ({"subject": "Deposited", "subject_from": ApplicationProperty("type")}, False),
+        ({}, False),
+    ],
+)
+async def test_an_event_grid_array_is_split_only_if_its_events_choose_the_handler(options, is_split):
+    received = []
+
+    async def record(message: list | dict, work):
+        received.append(message)
+
+    envelope = {"topic": "bank", "eventType": "Deposited", "eventTime": "2026-01-01T00:00:00Z", "data": BODY}
+    events = [envelope | {"id": id} for id in "12"]
+    harness = Harness(declare(new_app(), record, partition=lambda _: "a", **options))
+
+    await harness.send("ledger", events, properties={"type": "Deposited"})
+
+    assert received == ([BODY, BODY] if is_split else [events])
+
+
 async def test_splitting_a_handler_reprocesses_nothing_and_changes_no_key():
     single, split = declare(new_app(), deposited), ledger(subject_from=ApplicationProperty("type"))
     message = delivery("1", "anything", properties={"type": "Withdrawn"})
@@ -617,7 +650,18 @@ def test_rules_that_do_not_come_from_the_handlers_are_accepted(labels, options):
     assert declare(new_app(topology=rules(*labels)), deposited, "subscription", **options).get_functions()
 
 
+def test_a_pattern_is_no_second_mistake_beside_rules_of_the_users_own():
+    subscription = {"rules": {"eu": {"sqlExpression": "region = 'eu'"}}}
+    topology = Topology.from_json({"topics": {"events": {"subscriptions": {"ledger": subscription}}}})
+    app = declare(new_app(topology=topology), deposited, "subscription", subject="Fee", ignore="Debug*")
+
+    with pytest.raises(DeclarationError, match="has other rules") as refusal:
+        app.get_functions()
+    assert "ignore=" not in str(refusal.value)
+
+
 def test_a_setting_that_disables_a_handler_by_its_own_name_is_logged(monkeypatch, caplog):
+    warn_once.cache_clear()
     monkeypatch.setenv("AzureWebJobs.withdrawn.Disabled", "true")
 
     assert [each.get_function_name() for each in ledger(function_name="withdrawn").get_functions()] == [
@@ -697,16 +741,21 @@ class Noted(Deposited):
     note: str = ""
 
 
-def taking(message_type):
+def taking(message_type, **options):
     async def handle(message: message_type, work): ...
 
-    return declare(new_app(), handle)
+    return declare(new_app(), handle, **options)
 
 
 @pytest.mark.parametrize("union", [Deposited | Withdrawn, Deposited | Noted, In | Deposited | Withdrawn | None])
 def test_an_ambiguous_union_is_reported(union):
     with pytest.raises(DeclarationError, match="A body can be both a Deposited and a"):
         taking(union)
+
+
+def test_a_union_whose_member_parse_chooses_is_not_reported():
+    app = taking(Deposited | Withdrawn, parse=lambda delivery: Withdrawn.model_validate_json(delivery.body))
+    assert app.get_functions()
 
 
 @pytest.mark.parametrize("union", [In | Out, Deposited | Transfer, Annotated[In | Tagged, Field(discriminator="kind")]])
@@ -743,6 +792,13 @@ def test_two_subscriptions_of_one_topic_stay_two_consumers():
 def test_the_handlers_of_a_source_cannot_have_different_earlier_names():
     with pytest.raises(DeclarationError, match="different values for renamed_from="):
         ledger(app=declare(new_app(), closed, subject="Closed", partition="number", renamed_from="a"), renamed_from="b")
+
+
+def test_a_renamed_handler_of_every_type_is_refused_as_a_rival_of_another_handler():
+    app = declare(new_app(), deposited, renamed_from="accounts")
+
+    with pytest.raises(DeclarationError, match="both read 'ledger'"):
+        declare(app, withdrawn, subject="Withdrawn")
 
 
 async def test_the_harness_refuses_the_old_name_of_a_source():

@@ -1,11 +1,15 @@
 """Tests the declarations of timers that are refused, and what a timer adds to its app and needs of its settings."""
 
+from datetime import UTC, datetime, timedelta
+
 import pytest
 
-from shared.app import DeclarationError, IdempotentApp
+from shared.app import DeclarationError, IdempotentApp, Runtime
 from shared.app.checks.whole_app import setting_problems
 from shared.app.topology.model import Topology
+from shared.app.wiring.purging import retention_of_copies
 from shared.idempotency import Effect, Occurrence
+from shared.testing import Harness
 
 DAILY = "0 0 6 * * *"
 NEVER = "0 0 5 31 2 *"
@@ -113,6 +117,39 @@ def test_a_filter_on_a_table_needs_no_index():
     assert "tick" in [function.get_function_name() for function in app.get_functions()]
 
 
+@pytest.mark.parametrize(
+    ("decorator", "source", "options", "days"),
+    [
+        ("on_timer", DAILY, {}, 400),
+        ("on_timer", DAILY, {"catch_up": False}, 28),
+        ("on_http", "members", {"partition": "step"}, 28),
+    ],
+)
+def test_only_a_timer_that_catches_up_keeps_its_markers_longer(decorator, source, options, days):
+    app = IdempotentApp(database="gym")
+    members = app.container("members", partition_key="/memberId")
+    getattr(app, decorator)(source, name="tick", container=members, **options)(tick)
+    runtime = Runtime(app, {})
+
+    assert runtime.consumers["tick"].consumer.placement.retention.duration.days == days
+    assert retention_of_copies(runtime).days == 28
+
+
+async def test_the_harness_asks_due_only_at_the_times_of_the_schedule():
+    app = IdempotentApp(database="gym")
+    asked = []
+
+    async def noting(now):
+        asked.append(now.hour)
+        yield Occurrence("tick", now)
+
+    app.on_timer(DAILY, name="tick", container=app.container("members", partition_key="/memberId"), due=noting)(tick)
+
+    await Harness(app, now=datetime(2027, 1, 1, tzinfo=UTC)).run_timers(timedelta(days=2))
+
+    assert asked == [6, 6]
+
+
 def app_that_lists(app_settings):
     return IdempotentApp(database="gym", topology=Topology.from_json({"deployment": {"appSettings": app_settings}}))
 
@@ -129,6 +166,7 @@ def app_that_lists(app_settings):
         ({}, {"website_time_zone": {"default": "Europe/Berlin"}}, 1),
         ({}, {"TZ": {"variable": "TZ"}}, 1),
         ({}, {"TZ": {"default": "UTC"}}, 0),
+        ({}, {"TZ": "not an entry"}, 0),
         ({}, {"Region": {"default": "Europe/Berlin"}}, 0),
         ({"TZ": "Asia/Tokyo"}, {"TZ": {"variable": "TZ", "default": "UTC"}}, 1),
     ],
