@@ -111,9 +111,11 @@ class ModelClass:
     def written_as(self, written: Body) -> "ModelClass":
         """Return this class with the names in an instance's JSON, which a serializer or an outer model can choose."""
         fields = self.fields
-        is_renamed = is_dataclass(self.kind) and not written.keys() >= {field.name for field in fields}
-        if is_renamed and len(written) >= len(fields):
-            fields = tuple(replace(field, name=name) for field, name in zip(fields, written, strict=False))
+        missing = [field.name for field in fields if field.name not in written] if is_dataclass(self.kind) else []
+        if missing and len(written) >= len(fields):
+            declared = {field.name for field in fields}
+            new_names = dict(zip(missing, (name for name in written if name not in declared), strict=False))
+            fields = tuple(replace(field, name=new_names.get(field.name, field.name)) for field in fields)
         elif written.keys() <= self.names:
             return self
         return replace(self, fields=fields, names=self.names.union(written))

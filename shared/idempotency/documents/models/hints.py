@@ -82,8 +82,11 @@ def _definition(hint: Any) -> Any:
     origin = get_origin(hint) or hint
     if getattr(origin, "__pydantic_root_model__", False):
         return origin.model_fields["root"].annotation
-    if hasattr(origin, "__value__"):
-        return with_arguments(origin.__value__, hint)
+    try:
+        if hasattr(origin, "__value__"):
+            return with_arguments(origin.__value__, hint)
+    except NameError:  # An alias is evaluated only now, and may name a class that only a type checker imports.
+        return Unresolved
     return getattr(origin, "__supertype__", None)
 
 

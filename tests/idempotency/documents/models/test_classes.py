@@ -234,6 +234,17 @@ def test_a_union_with_an_unknown_class_passes_on_no_fields():
         merged(in_dataclass("list[Unknown | PlainRegion]", [PlainRegion("Leeds")]), {"part": [HIGH_STREET]})
 
 
+type Undeclared = list[Undefined | PlainRegion]  # noqa: F821
+
+
+def test_an_alias_with_an_unknown_class_is_written_but_passes_on_no_fields():
+    written = in_dataclass(Undeclared, [PlainRegion("Leeds")])
+
+    assert merged(written, {"part": [{"city": "York"}]}) == {"part": [{"city": "Leeds"}]}
+    with pytest.raises(LikelyMistake, match=r"\['street'\]"):
+        merged(written, {"part": [HIGH_STREET]})
+
+
 def with_an_undefined_name():
     return Undefined  # noqa: F821
 

@@ -236,6 +236,7 @@ def with_a_tag_in_place_of_nulls(value, write):
         (PlainJourney, without_nulls),
         (dict[str, Stop | None], without_nulls),
         (Journey, with_a_tag_in_place_of_nulls),
+        (PlainJourney, with_a_tag_in_place_of_nulls),
     ],
 )
 def test_a_member_keeps_its_fields_although_a_serializer_adds_or_omits_others(annotation, serializer):
