@@ -108,7 +108,9 @@ def or_accepting(step: Step, risks: Sequence[Risk]) -> Step:
         return step
     advice = f"That command skips what has this risk: {described(risks)} Accept it only if it does no harm here."
     command = replace(step.command, accepted=(*step.command.accepted, *kinds_of(risks)))
-    anyway = Step(advice, command, step.otherwise, takes_many=step.takes_many, accepts=risks)
+    anyway = Step(
+        advice, command, step.otherwise, takes_many=step.takes_many, is_irreversible=step.is_irreversible, accepts=risks
+    )
     return replace(step, otherwise=anyway)
 
 

@@ -124,7 +124,11 @@ CASES = {
         Reason.REFUSED,
         ORDER,
         OLD,
-        [READ, "resubmit --beyond-retention (irreversible)", "resubmit --beyond-retention --accept-risk overwrite"],
+        [
+            READ,
+            "resubmit --beyond-retention (irreversible)",
+            "resubmit --beyond-retention --accept-risk overwrite (irreversible)",
+        ],
     ),
     "a risk that an edit need not have": ("clocked", Reason.IDENTITY_MISMATCH, ORDER, YESTERDAY, [NEW_BODY]),
     "a renamed queue": ("old", Reason.REFUSED, ORDER, {}, ["resubmit --consumer old --to renamed"]),
