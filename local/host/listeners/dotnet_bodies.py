@@ -39,7 +39,7 @@ def data(message: Message) -> bytes:
             raise UnsupportedBody(
                 f"its body is an AMQP {section.name.lower()}, which this trigger cannot bind, here or in Azure. "
                 "Make the producer send bytes (the AMQP type data), such as a JMS BytesMessage "
-                "(docs/producers.md#jms-text-messages)."
+                "(docs/message-formats.md#jms-text-messages)."
             )
     return b"".join(parts)
 
