@@ -65,7 +65,7 @@ def test_roles_json_has_unique_ids_and_no_unused_role():
 
 
 def test_the_manual_lists_exactly_the_apps_roles():
-    page = (INFRA.parent / "docs/deploying.md").read_text(encoding="utf-8")
+    page = (INFRA.parent / "docs/deployment-options.md").read_text(encoding="utf-8")
     section = page.partition("## The app's roles")[2].partition("\n## ")[0]
     granted = str([APP, dict(EXPECTED)["vault-access"]])
     assert {role for role in ROLES if role in section} == {role for role in ROLES if role in granted}

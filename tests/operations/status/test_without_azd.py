@@ -15,7 +15,7 @@ from tests.support.terminal import run
 from .test_live import APP, app, world  # noqa: F401
 
 FILE = "shop-dev.settings.json"
-PAGE = path_of("deploying.md").read_text()
+PAGE = path_of("deployment-options.md").read_text()
 TELEMETRY = "APPLICATIONINSIGHTS_CONNECTION_STRING"
 
 
