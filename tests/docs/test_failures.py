@@ -1,4 +1,4 @@
-"""Tests the handler in docs/failures.md, and measures that page's retry times in virtual time."""
+"""Tests the handler in docs/failures.md, and measures the times in docs/reference/retries.md in virtual time."""
 
 import asyncio
 import re
@@ -20,7 +20,7 @@ from tests.support.faulty_store import FaultyStore
 
 from .pages import load, path_of
 
-GUIDE = path_of("failures.md").read_text()
+GUIDE = path_of("reference/retries.md").read_text()
 RETURN = {"customer_id": "c", "cents": 40, "complaint": "Too small"}
 
 
