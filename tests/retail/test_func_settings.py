@@ -10,7 +10,7 @@ import pytest
 from tests.infra.tree import INFRA, ROOT, topology
 from tests.support.terminal import run_in
 
-PAGE = (ROOT / "docs/testing.md").read_text(encoding="utf-8")
+PAGE = (ROOT / "docs/reference/core-tools.md").read_text(encoding="utf-8")
 OUTPUTS = {
     "AzureWebJobsStorage__accountName": "shop",
     "ServiceBusConnection__fullyQualifiedNamespace": "bus.example.invalid",
