@@ -51,7 +51,7 @@ RECIPES = {
         "documents.md", "coupon-requests", "coupons", lambda name: {"customer_id": "acme", "code": name}
     ),
     "create_wish_list": Recipe(
-        "documents.md",
+        "document-as-marker.md",
         "new-wish-lists",
         "wish-lists",
         lambda name: {"customer_id": "acme", "list_id": name, "title": "Birthday"},

@@ -77,7 +77,7 @@ async def values(harness, container, field):
         ("examples/cloud_events.py", "invoice-events", "payables", "cents", [1, 20, 21]),
         ("producers.md", "invoices", "suppliers", "cents", [21]),
         ("sample.md", "voucher-credits", "vouchers", "cents", [21]),
-        ("documents.md", "basket-items", "baskets", "products", [["text-20", "text-1"]]),
+        ("tables.md", "basket-items", "baskets", "products", [["text-20", "text-1"]]),
         ("testing.md", "credit-ratings", "credit", "grade", ["text-20"]),
         ("examples/several_records.py", "invoices", "suppliers", "cents", [21]),
         # These pages say that the late message comes last.
