@@ -2,7 +2,7 @@
 
 If the event's body or metadata is too large for the row, it is written to a blob before the row is written.
 
-docs/design.md#parking explains the design. Errors are classified by status code and exception class, never by
+DESIGN.md#parking explains the design. Errors are classified by status code and exception class, never by
 their text.
 
 A table can be searched by reason, partition and consumer, which blobs and a second event hub cannot, and a hub's events
