@@ -6,14 +6,20 @@ import json
 import logging
 import random
 import sys
+from contextlib import suppress
+from dataclasses import replace
+from datetime import UTC, datetime, timedelta
 
 import pytest
 
 from local.monitor import Monitor
 from shared.idempotency import Create
-from shared.operations.audit.trail import Audit, Subject, find_actions
+from shared.operations.audit.earlier_try import EarlierTry
+from shared.operations.audit.times import Times
+from shared.operations.audit.trail import MAX_TERM, TABLE, Audit, Failure, Subject, find_actions
 from shared.operations.errors import Gaps, ServiceUnavailable
 from shared.operations.search.resolver import actions_of
+from shared.operations.stuck_work import outbox
 from tests.support.hotel import booking
 from tests.support.terminal import WHY
 
@@ -113,3 +119,65 @@ async def test_the_list_fits_80_columns_without_splitting_a_word(hotel) -> None:
     listed = (await hotel.cli("audit", "list")).out
     assert max(map(len, listed.splitlines())) <= 80
     assert all(text in " ".join(listed.split()) for text in (f"Discarded {name}", "e" * 40, why.strip()))
+
+
+@pytest.mark.parametrize(
+    ("action", "parameters", "is_certain", "are_gone", "is_finished"),
+    [
+        ("resolve", {"done": True}, True, False, True),
+        ("resolve", {"done": True}, False, True, True),
+        ("resolve", {"done": True}, False, False, False),
+        ("resolve", {"done": False}, True, True, False),
+        ("close", {"done": True}, True, True, False),
+    ],
+)
+async def test_an_earlier_try_has_finished_an_item_only_if_it_made_the_same_change(
+    hotel, *, action, parameters, is_certain, are_gone, is_finished
+) -> None:
+    with suppress(ServiceUnavailable):
+        async with Audit(hotel.services, "operator", "Fixed.").recording(action, [Subject("call", "m")], parameters):
+            if not is_certain:
+                raise ServiceUnavailable("Cosmos DB is unavailable.")
+
+    finished = await EarlierTry(hotel.services, "resolve", {"done": True}).finished(["call"], are_gone=are_gone)
+
+    assert bool(finished) is is_finished
+
+
+async def test_an_old_rows_term_is_its_partition_unless_it_is_cut_or_named_after_the_key(hotel) -> None:
+    key = "5f" * 20
+    row = {"PartitionKey": "20260105T000000Z", "RowKey": "1", "At": datetime.now(UTC), "Who": "ann", "Why": "Fixed."}
+    terms = [["north"], ["x" * MAX_TERM], [f"once-{key}"]]
+    columns = {"Action": "close", "Subjects": json.dumps([[key, "m"]] * 3), "Terms": json.dumps(terms)}
+    await hotel.services.write_row(TABLE, row | columns)
+
+    assert [action.partitions for action in await find_actions(hotel.services)] == [["north"], [], []]
+
+
+async def test_the_failure_and_the_times_of_a_subject_are_read_as_they_were_recorded(hotel) -> None:
+    now = datetime.now(UTC)
+    failure = Failure("refused", "mail", "No.", now)
+    times = Times("billing", "bob", now, now + timedelta(days=1))
+    subject = Subject("a", "m", failure=failure, times=times)
+    async with Audit(hotel.services, "operator", "Fixed.").recording("skip", [subject]):
+        pass
+
+    assert [(action.failure, action.times) for action in await find_actions(hotel.services)] == [(failure, times)]
+
+
+REFUSAL = {"reason": "TooLarge", "description": "No.", "at": "2026-01-31T12:00:00+00:00"}
+
+
+@pytest.mark.parametrize(
+    ("fields", "kind"),
+    [({"parked": REFUSAL}, "refused"), ({"unsent": 1, "refused": REFUSAL}, "refused"), ({"unsent": 1}, None)],
+    ids=["parked", "refused", "late"],
+)
+async def test_the_refusal_of_an_outbox_message_is_kept_for_its_history(hotel, fields, kind) -> None:
+    document = {"id": "outbox-a", "type": "outbox", "destination": "mail", "message": "kept", **fields}
+    await hotel.rooms.commit("1", [Create("outbox-a", document)])
+
+    [item] = await outbox.find(hotel.services)
+
+    assert (item.failure and item.failure.kind) == kind
+    assert replace(item, published=None).failure is None  # A claim has such a field if its partition key is named so.

@@ -4,6 +4,7 @@ import io
 import json
 import shlex
 import socket
+from contextlib import nullcontext
 from dataclasses import replace
 
 import pytest
@@ -14,6 +15,7 @@ from shared.operations.database import documents, seeding
 from shared.operations.environment.services import Services
 from shared.operations.environment.target import Target
 from shared.operations.errors import Gaps, InvalidRequest
+from shared.operations.shown import version_of
 from tests.support.terminal import Terminal, run
 
 APP = "tests.operations.documents_app:app"
@@ -162,6 +164,28 @@ async def test_one_invalid_document_stops_all(hotel):
         with pytest.raises(InvalidRequest, match=cause):
             await seeding.put_documents(hotel.services, "accounts", content)
     assert await listed(hotel, "accounts") == []
+
+
+@pytest.mark.parametrize(
+    ("was_shown", "now", "id", "refusal"),
+    [
+        (False, None, "first", None),
+        (False, VALID, "first", "already exists"),
+        (True, VALID, "first", None),
+        (True, VALID | {"cents": 1}, "first", "has changed since"),
+        (True, VALID, "second", "cannot be changed"),
+    ],
+)
+async def test_the_editor_replaces_only_what_it_has_shown(hotel, was_shown, now, id, refusal):
+    if now:
+        await put(hotel.cli, "customers", now)
+    shown = {version_of("c1", "first"): version_of(VALID)} if was_shown else {}
+    edited = VALID | {"id": id, "cents": 7}
+
+    with pytest.raises(InvalidRequest, match=refusal) if refusal else nullcontext():
+        await seeding.put_documents(hotel.services, "customers", json.dumps(edited).encode(), shown=shown)
+
+    assert await listed(hotel, "customers") == [now if refusal else edited]
 
 
 async def test_an_invalid_file_is_named(hotel, tmp_path):

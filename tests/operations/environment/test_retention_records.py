@@ -6,7 +6,7 @@ from datetime import UTC, datetime, timedelta
 import pytest
 
 from shared.app import IdempotentApp
-from shared.idempotency import Delivery
+from shared.idempotency import Delivery, State
 from shared.operations.environment.services import Services
 from shared.operations.environment.target import Target
 from shared.operations.errors import InvalidRequest
@@ -28,16 +28,19 @@ class Project:
         self.file = folder / "topology.json"
         self.file.write_text("{}")
 
-    def app(self, days):
+    def app(self, days, **options):
         app = IdempotentApp(database="gym", topology=self.file)
         members = {"container": app.container("members", partition_key="/club"), "partition": "club"}
         retention = {"retention": timedelta(days=days)} if days else {}
 
-        @app.on_queue("visits", **members, **retention)
+        @app.on_queue("visits", **members, **retention, **options)
         async def visit(message: dict, work): ...
 
         @app.on_queue("fees", **members)
         async def fee(message: dict, work): ...
+
+        @app.on_queue("plans", latest_state=True, **members)
+        def plan(message: dict) -> State: ...
 
         @app.once("greet", identity=str, fingerprint="content", in_doubt="repeat", **retention)
         def greet(id): ...
@@ -107,6 +110,25 @@ async def test_the_shortest_retention_decides(project, recorded, age, is_accepte
 async def test_the_default_retention_needs_no_record(project):
     project.record(None, 90, None)
     assert project.records is None
+
+
+async def test_a_retention_that_was_never_shorter_has_no_earlier_one(project):
+    project.record(90)
+    assert project.records == {"visits": {"current": "P90D"}, "greet": {"current": "P90D"}}
+
+
+@pytest.mark.parametrize(
+    ("options", "accept_keys", "is_recorded"),
+    [({}, False, True), ({"identity": "visit"}, False, False), ({"identity": "visit"}, True, True)],
+)
+async def test_a_retention_is_not_recorded_until_a_change_of_keys_is_accepted(
+    project, options, accept_keys, is_recorded
+):
+    project.record(None)
+
+    plan_update(project.app(90, **options), project.folder, accept_keys=accept_keys).write()
+
+    assert bool(project.records) is is_recorded
 
 
 async def test_a_raised_retention_makes_the_file_out_of_date_once(project):

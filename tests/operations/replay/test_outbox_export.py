@@ -4,7 +4,7 @@ import asyncio
 import base64
 import json
 import re
-from dataclasses import fields
+from dataclasses import fields, replace
 from datetime import UTC, datetime, timedelta
 from itertools import batched, count
 from unittest.mock import AsyncMock
@@ -20,12 +20,13 @@ from shared.app.topology.model import Subscription
 from shared.app.topology.rules import CorrelationFilter, Rule, RuleAction
 from shared.idempotency import Delete, Processed, Upsert
 from shared.operations.replay import outbox_export
-from shared.operations.replay.outbox_entries import is_selected
+from shared.operations.replay.outbox_entries import as_received, is_selected, risks_from_arrival
 from shared.relay.backlog import entries_of
 from shared.transports import event_hubs, service_bus
 from tests.operations.conftest import hotel_for
 from tests.operations.test_roads import NUMBER, OFFSET, TIME, triggered
 from tests.support import event_batches
+from tests.support.consumers import changed_consumer
 from tests.support.outgoing import outgoing
 from tests.support.waiting import eventually
 
@@ -252,6 +253,25 @@ async def test_a_delayed_message_counts_from_its_due_time(bank, monkeypatch):
     assert "1 delayed message" in report["notes"][0]
 
 
+@pytest.mark.parametrize("is_sent", [False, True])
+async def test_a_message_that_is_not_due_is_left_out_whatever_is_kept_of_it(bank, is_sent):
+    await bank.publish(to("credits", "tomorrow", delay=86_400), sends=is_sent)
+    await bank.edit("tomorrow", "outboxKept")
+
+    assert await bank.exported("credits") == []
+
+
+async def test_a_document_without_an_owner_is_exported_but_not_one_that_other_code_wrote(bank):
+    await bank.publish(to("credits", "no owner", "another type"))
+    await bank.edit("no owner", "outboxOwner")
+    await bank.edit("another type", type="draft")
+
+    container = (await bank.runtime.stores["senders"]._opened()).container
+    await container.create_item({"id": "outbox-without-a-partition", "type": "outbox"})
+
+    assert await bank.exported("credits") == ["no owner"]
+
+
 async def test_since_goes_by_the_send_and_the_age_by_the_commit(bank):
     """The relay can record a send long after the consumer has written its marker."""
     await bank.publish(to("credits", "earlier", "recorded late"))
@@ -363,6 +383,19 @@ async def test_a_consumer_that_reads_the_brokers_time_or_position_is_a_risk(bank
 
     assert f"--accept-risk {risk}" in (await bank.export(consumer, code=2))["error"]
     assert await bank.exported(consumer, "--accept-risk", risk) == ["m"]
+
+
+@pytest.mark.parametrize("fails_with_position", [False, True])
+async def test_a_failure_of_the_apps_code_is_left_to_the_replay(bank, fails_with_position):
+    def identity(delivery):
+        if ("x-opt-sequence-number" in delivery.system_properties) == fails_with_position:
+            raise KeyError("reference")
+        return "m"
+
+    declared = bank.hotel.services.consumers["credits"]
+    declared = replace(declared, consumer=changed_consumer(declared.consumer, identity=identity))
+
+    assert list(risks_from_arrival(declared, as_received(declared, outgoing(), ago()), ago())) == []
 
 
 async def test_another_deployments_message_is_left_out_and_counted(bank):

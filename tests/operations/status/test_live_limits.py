@@ -74,6 +74,15 @@ async def test_retries_whose_entities_were_not_searched_are_not_called_failing(w
     assert any("beyond the newest 1 documents" in text for text in (await world.status()).unknown)
 
 
+async def test_the_limit_on_entities_does_not_apply_to_markers_of_their_own(world, monkeypatch):
+    monkeypatch.setattr(failures, "_MAX_ENTITIES", 1)
+    await retry_and_succeed(world, "http", 2)
+    await world.send("once")
+    await world.fail("once", key="f" * 40)
+
+    assert (await world.listed()).keys() == {("once", "failing")}
+
+
 async def test_a_crash_or_a_failing_relay_beyond_the_records_that_were_read_is_not_checked(world, monkeypatch):
     monkeypatch.setattr(problems, "_MAX_RECORDS", 1)
     await world.send("hub")
