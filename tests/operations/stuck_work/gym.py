@@ -2,7 +2,7 @@
 
 import asyncio
 from collections import Counter
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from datetime import timedelta
 
 from shared.app import IdempotentApp
@@ -20,7 +20,7 @@ MEMBERS = ["ann", "bob", "cy"]
 class Gym:
     """A timer that charges each member daily. `faults` says what goes wrong for a member."""
 
-    def __init__(self, members, **options):
+    def __init__(self, members, key="/member", **options):
         self.members = members
         self.faults = {}
         self.charges = Counter()
@@ -29,7 +29,7 @@ class Gym:
         self.meanwhile = None
         """An async function that runs once, while a step is about to charge."""
         self.app = IdempotentApp(database="gym")
-        container = self.app.container("members", partition_key="/member")
+        container = self.app.container("members", partition_key=key)
 
         async def look_up(key):
             return Done(None) if key in self.keys else None
@@ -48,7 +48,7 @@ class Gym:
             await self.stage.worker.request(action)
 
         async def charge(key):
-            if fault == "declined":
+            if fault in ("declined", "bug after the decline"):
                 raise Refused("The card was declined.")
             if fault == "bank down":
                 raise NotPerformed("The bank is down.")
@@ -59,6 +59,10 @@ class Gym:
             raise KeyError("price")
         if fault == "refused":
             raise Refused("The member has no plan.")
+        if fault == "bug after the decline":
+            with suppress(Refused):
+                await work.effect("charge", charge, request={})
+            raise KeyError("reminder")
         await work.effect("charge", charge, request={})
         if fault == "bug after the charge":
             raise KeyError("address")

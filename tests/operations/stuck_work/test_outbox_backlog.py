@@ -126,6 +126,8 @@ async def test_all_skips_and_counts_those_that_need_a_decision(hotel):
 
     groups = (await hotel.cli.json("status", code=1))["groups"]
     assert [group["count"] for group in groups if "--all" in group["next_step"]["arguments"]] == [12]
+    showing = [group["next_step"]["arguments"] for group in groups if "show" in group["next_step"]["arguments"]]
+    assert ["--body" in arguments for arguments in showing] == [True] * 3
     result = await hotel.cli.json("outbox", "send", "--all", *WHY)
 
     assert result["skipped"] == {"of another deployment": 1, "given up": 2, "that can never be sent": 2}
@@ -143,14 +145,18 @@ async def test_a_message_that_was_too_large_is_sent_by_its_name(hotel):
     assert (await hotel.rooms.read("1", "outbox-binary")).body["message"] == "kept"
 
 
-async def test_a_parked_message_of_an_ordered_destination_was_given_up(hotel):
+@pytest.mark.parametrize(
+    ("when_refused", "skipped"), [(WhenRefused.KEY_WAITS, {"given up": 2}), (WhenRefused.PARK, {})]
+)
+async def test_a_parked_message_of_an_ordered_destination_was_given_up(hotel, when_refused, skipped):
     """Version 0.10.0 kept only the broker's refusal, and the relay parks nothing for such a destination."""
     outlets = hotel.services.runtime.relays["rooms"].outlets
-    ordered = replace(outlets["mail"].destination, when_refused=WhenRefused.KEY_WAITS, follows_sessions=False)
-    outlets["mail"] = replace(outlets["mail"], destination=ordered)
+    destination = replace(outlets["mail"].destination, when_refused=when_refused, follows_sessions=False)
+    outlets["mail"] = replace(outlets["mail"], destination=destination)
     await park(hotel, 2)
 
-    assert outbox_backlog.sendable(hotel.services, await outbox.parked(hotel.services)) == ([], {"given up": 2})
+    sendable, counts = outbox_backlog.sendable(hotel.services, await outbox.parked(hotel.services))
+    assert (len(sendable), counts) == (0 if skipped else 2, skipped)
 
 
 @pytest.mark.parametrize(("requires_session", "skipped"), [(False, {}), (True, {"given up": 2})])
@@ -193,6 +199,18 @@ async def test_a_failure_lets_no_message_overtake_and_a_second_run_continues(hot
 
     await hotel.cli.json("outbox", "send", "--all", *WHY)
     assert await queued(hotel) == remaining
+
+
+async def test_a_message_of_another_deployment_does_not_wait_behind_a_refused_one(hotel):
+    unsent = {"unsent": START.timestamp()}
+    refused = document("refused", 0, refused=REFUSAL, **unsent)
+    await hotel.rooms.commit(
+        "1", [refused, document("own", 1, **unsent), document("foreign", 2, outboxOwner=FOREIGN, **unsent)]
+    )
+
+    items = await outbox.find(hotel.services)
+
+    assert [item.name for item in items if "waits behind refused" in item.description] == ["own"]
 
 
 @pytest.mark.usefixtures("small_limits")

@@ -7,15 +7,19 @@ from functools import partial
 import pytest
 from azure.cosmos.partition_key import NonePartitionKeyValue
 
-from shared.idempotency import TransientFailure
+from shared.idempotency import StoredClaim, TransientFailure, Upsert
+from shared.idempotency.effects.resolution import write_closed
 from shared.operations.audit.trail import Audit, Subject, find_actions
-from shared.operations.stuck_work import timers
-from shared.timers.record import MAX_CAUSE, Step
+from shared.operations.stuck_work import effects, timers
+from shared.operations.stuck_work.timer_calls import Calls
+from shared.operations.stuck_work.timer_plans import Request, TimerChange
+from shared.timers.changes import Behind, Change
+from shared.timers.record import MAX_CAUSE, State, Step
 from tests.support.console import console_for
 from tests.support.terminal import WHY
 
-from ..endings.stage import DAY, MINUTE
-from .gym import MEMBERS, opened_gym
+from ..endings.stage import DAY, MINUTE, staged
+from .gym import MEMBERS, Gym, opened_gym
 
 ACCEPT = ("--accept-risk", "started-step")
 
@@ -133,6 +137,106 @@ async def test_skipping_is_a_risk_only_if_a_call_may_have_happened(open_gym, fau
         assert result.get("risks", []) == risks
         assert len(await gym.listed()) == len(risks)
         assert len(await find_actions(gym.services)) == 1 - len(risks)
+
+
+async def close(gym, item):
+    await gym.cli.json("effects", "close", item.name, *WHY)
+
+
+async def commit_without_telling_the_record(gym, _item):
+    before = await timers.read(gym.services, "billing")
+    gym.faults.clear()
+    await gym.stage.wait(10 * MINUTE)
+
+    progress = await timers.read(gym.services, "billing")
+    progress.record.add(*before.steps())
+    await progress.save()
+
+
+async def store_in_a_newer_format(gym, item):
+    document = {"id": item.stored.id, "marker": {"schema": 99}}
+    await gym.services.runtime.stores["members"].commit(item.partition, [Upsert(item.stored.id, document)])
+
+
+@pytest.mark.parametrize("settle", [close, commit_without_telling_the_record, store_in_a_newer_format])
+async def test_skipping_is_no_risk_without_an_open_claim(open_gym, settle):
+    async with open_gym(["bob"], bob="bug after the charge") as gym:
+        [due] = await gym.days(1)
+        await gym.pass_time(5 * MINUTE)
+        await settle(gym, *await effects.find(gym.services))
+
+        await command(gym, "skip", "--time", due)
+
+        assert await gym.listed() == []
+
+
+async def test_a_retry_lifts_a_declined_call_whose_claim_the_app_has_closed(open_gym):
+    async with open_gym(["bob"], bob="bug after the decline") as gym:
+        await gym.days(1)
+        await gym.pass_time(5 * MINUTE)
+        gym.faults.clear()
+
+        [item] = await effects.find(gym.services)
+        consumer = gym.services.consumers["billing"].consumer
+        claim = StoredClaim.of(item.partition, await consumer.store.read(item.partition, item.stored.id))
+        await write_closed(consumer.store, consumer.placement, claim, refusal=None)  # As `reconcile_effects` does.
+
+        await command(gym, "retry")
+        await gym.stage.wait(0)
+
+        assert gym.days_charged() == {"bob": 1}
+
+
+async def test_a_partition_is_selected_only_by_its_canonical_text(open_gym):
+    async with open_gym(["7"], options={"key": "/member:number"}) as gym:
+        await command(gym, "skip", "--until", "2100-01-01", "--partition", "7.0", code=2)
+        await command(gym, "skip", "--until", "2100-01-01", "--partition", "7")
+
+
+async def test_an_empty_partition_does_not_select_a_step_from_before_for_each(open_gym):
+    async with open_gym(["ann"], ann="refused") as gym:
+        [due] = await gym.days(1)
+        progress = await timers.read(gym.services, "billing")
+        progress.record.add(progress.steps()[0].but(partition=""))
+        await progress.save()
+
+        await command(gym, "skip", "--time", due, "--partition", "", code=2)
+
+        assert await gym.listed() == [("", due), ("ann", due)]
+
+
+async def test_a_partition_of_a_timer_that_has_no_record_has_nothing_to_skip(azurite, tmp_path):
+    gym = Gym(["ann"])
+    async with staged(gym.app, azurite, tmp_path) as gym.stage:
+        await gym.services.runtime.stores["members"].commit("ann", [Upsert("member", {})])
+
+        refused = await command(gym, "skip", "--until", "2100-01-01", "--partition", "ann", code=2)
+
+        assert "has no record" in refused["error"]
+
+
+FEB, MAR, MAY = (datetime(2026, month, 1, 2, tzinfo=UTC) for month in (2, 3, 5))
+WAITING = Step(partition="ann", due=FEB, began=FEB, retry_at=FEB)
+FAILING = WAITING.with_cause(State.FAILING, "KeyError")
+THREE_BEHIND, TWO_BEHIND = ([Behind("ann", MAR, MAY, count)] for count in (3, 2))
+
+
+@pytest.mark.parametrize(
+    ("selection", "shown", "found", "is_same"),
+    [
+        ({"until": MAY}, Change([WAITING]), Change([WAITING.but(partition="bob")]), True),
+        ({"time": FEB}, Change([WAITING]), Change([WAITING.but(partition="bob")]), False),
+        ({"until": MAY}, Change([FAILING]), Change([FAILING.but(partition="bob")]), False),
+        ({"until": MAY}, Change([WAITING], THREE_BEHIND), Change([WAITING], TWO_BEHIND), True),
+        ({"until": MAY}, Change([FAILING], THREE_BEHIND), Change([FAILING], TWO_BEHIND), False),
+    ],
+)
+def test_only_a_skip_until_some_time_lets_steps_under_way_change_after_its_preview(selection, shown, found, is_same):
+    request = Request("skip", "billing", **selection)
+
+    before, after = (TimerChange(request, change, Calls(), None, has_partitions=True) for change in (shown, found))
+
+    assert (before.version == after.version) is is_same
 
 
 @pytest.mark.parametrize("selection", ["--time", "--until"])

@@ -1,9 +1,12 @@
 """After a skip or a retry, the commands and the console say what will really happen to each step."""
 
+from datetime import UTC, datetime
 from functools import partial
 
 import pytest
 
+from shared.idempotency import Occurrence
+from shared.operations.audit.trail import find_actions
 from shared.operations.stuck_work import timers
 from shared.timers.record import State
 from tests.support.console import console_for
@@ -23,6 +26,7 @@ async def test_the_refusal_of_a_skipped_step_is_not_lifted(open_gym):
     async with open_gym(bob="declined") as gym:
         skipped, kept = await gym.days(2)
         await command(gym, "skip", "--time", skipped)
+        assert [action.action for action in await find_actions(gym.services)] == ["skip"]
 
         def lift(time):
             return gym.cli("effects", "lift", f"{time.replace('Z', '+00:00')}/bob", *WHY)
@@ -30,6 +34,37 @@ async def test_the_refusal_of_a_skipped_step_is_not_lifted(open_gym):
         refused = await lift(skipped)
         assert (refused.code, "nothing runs it again" in " ".join(refused.err.split())) == (2, True)
         assert (await lift(kept)).code == 0
+
+
+async def test_the_refusal_of_a_timer_with_due_is_lifted_although_its_record_has_no_step(open_gym):
+    first = datetime(2026, 2, 1, 2, tzinfo=UTC)
+
+    async def due(_now):
+        yield Occurrence("billing", first)
+
+    async with open_gym(options={"for_each": None, "due": due}) as gym:
+        gym.faults[""] = "declined"
+        await gym.next_day()
+        gym.faults.clear()
+
+        await gym.cli.json("effects", "lift", first.isoformat(), *WHY)
+        await gym.next_day()
+
+        assert gym.days_charged() == {"": 1}
+
+
+async def test_later_times_are_listed_only_behind_the_step_that_holds_them_up(open_gym):
+    async with open_gym(bob="refused") as gym:
+        await gym.days(1)
+        gym.faults["bob"] = "bug"
+        await gym.days(1)
+        gym.faults["cy"] = "bug"
+        await gym.days(1)
+
+        listed = await gym.cli("timers", "list")
+
+        assert len(await gym.listed()) == 3
+        assert listed.out.count("later step waiting") == 1
 
 
 async def test_a_skipped_step_with_an_unaccounted_call_can_only_be_closed(open_gym):
