@@ -14,6 +14,8 @@ from shared.console.rendering import _TITLES
 from shared.idempotency import Replace, TransientFailure
 from shared.operations.audit import trail
 from shared.operations.stuck_work import effects, outbox, sessions
+from shared.parking.reading import ParkedRows
+from shared.parking.storage_account import TABLE
 from shared.timers.record import Record
 from tests.support import hotel_states as states
 from tests.support.console import console  # noqa: F401
@@ -153,6 +155,26 @@ async def test_an_outage_is_not_blamed_on_an_item(console, monkeypatch):
     monkeypatch.setattr(Record, "read", AsyncMock(side_effect=TransientFailure("No response.")))
 
     assert LEFT_OUT not in await console.get("/timers", 503)
+
+
+async def parked_events(hotel, columns):
+    """Return the name of the event whose row gets these columns."""
+    await hotel.park(booking("1"), "healthy")
+    name = await hotel.park(booking("1"), "faulty")
+    [place] = [row.place async for row in ParkedRows(hotel.services.storage).all() if row.message_id == "faulty"]
+    await hotel.services.write_row(TABLE, {"PartitionKey": place[0], "RowKey": place[1], **columns})
+    return name
+
+
+@pytest.mark.parametrize("message", ["{", "{}", "[]"])
+async def test_a_parked_event_with_unreadable_content_is_listed(hotel, console, message):
+    name = await parked_events(hotel, {"Message": message})
+
+    page = await console.get("/parked")
+    overview = await console.get("/")
+
+    assert ("healthy" in page, f"no longer exists: {name}" in page) == (True, True)
+    assert ("<b>2</b> Parked events" in overview, f"{name} cannot be opened" in overview) == (True, True)
 
 
 @pytest.mark.parametrize("fields", ['{"code":"FromTheFuture"}', '{"code":7}', "{", "[]"])

@@ -32,8 +32,8 @@ _SEARCHED_BODIES = 200
 """How many of the newest event bodies `searchable` reads. Each needs its own request."""
 
 
-class _MissingContent(InvalidRequest):
-    pass
+class MissingContent(InvalidRequest):
+    """An event's row is listed, but its content is gone or damaged."""
 
 
 class ParkedEvents:
@@ -68,7 +68,7 @@ class ParkedEvents:
         async def identify(message: FailedMessage) -> FailedMessage:
             try:
                 opened = await self._opened(message)
-            except _MissingContent:
+            except MissingContent:
                 if gaps is None:
                     raise
                 unreadable.append(message.name)
@@ -82,7 +82,9 @@ class ParkedEvents:
             found += await gather(map(identify, batch))
         if gaps and unreadable:
             names = first_names(sorted(unreadable), _NAMES_SHOWN)
-            gaps.note(f"Not searched by identity or key, because their saved content no longer exists: {names}.")
+            gaps.note(
+                f"Not searched by identity or key, because their content is damaged or no longer exists: {names}."
+            )
         return found
 
     def is_name(self, text: str) -> bool:
@@ -153,9 +155,14 @@ class ParkedEvents:
             try:
                 yield
             except ResourceNotFoundError as error:
-                raise _MissingContent(
+                raise MissingContent(
                     f"{message.name} cannot be opened, because its blob in the container {CONTAINER} or its row in the "
                     f"table {TABLE} no longer exists. Restore the blob, or delete the row."
+                ) from error
+            except (LookupError, TypeError, ValueError) as error:
+                raise MissingContent(
+                    f"{message.name} cannot be opened, because its row in the table {TABLE} is damaged, or a newer "
+                    "release wrote it. Restore the row, or use the release that the app runs."
                 ) from error
 
     async def _all(self) -> AsyncIterator[FailedMessage]:
