@@ -269,7 +269,7 @@ class Batch:
             size += len(merged) - len(earlier)
 
         room = min(self._room, room_for(unit.assumptions))
-        if self.units and (size > room or unit.operations[0].id in self._writes):
+        if self.units and size > room:
             return False
 
         self.units.append(unit)
