@@ -27,6 +27,7 @@ from shared.idempotency.errors import Contended
 from shared.idempotency.once import NO_FINGERPRINT, CopyHints, Once, Run
 from shared.stores.memory import MemoryStore
 from shared.testing.fakes.loop import Loop, VirtualClock
+from tests.support.effect_bench import run_virtually
 from tests.support.faulty_store import FaultyStore
 from tests.support.listening import Listener
 
@@ -327,3 +328,14 @@ def test_brief_faults_and_races_never_overlap_or_repeat_finished_work(seed, stop
         assert isinstance(error, ValueError if stop else ValueError | Crash)
     last = world.runs[-1][2]
     assert (last is None and not world.parked) or (stop and isinstance(last, Crash) and world.parked)
+
+
+def test_a_call_without_an_origin_is_a_copy_of_one_that_had_an_origin():
+    world = World()
+
+    async def call(origin):
+        run = Run(world.once, Delivery(source="once", message_id=None, body=b""), world.park, hints=world.hints)
+        return await run.begin(KEY, NO_FINGERPRINT, origin=origin) or await run.finish("sent")
+
+    run_virtually(call({"app": "shop"}), world.loop)
+    assert isinstance(run_virtually(call(None), world.loop), Duplicate)

@@ -185,6 +185,21 @@ async def test_a_generated_field_in_the_request_is_named_before_the_call(model, 
     assert await shop.listed() == []
 
 
+@virtual_time
+async def test_a_generated_field_is_named_although_a_generated_value_beside_it_has_no_name():
+    bench = EffectBench()
+
+    async def pay(message, work):
+        await work.effect("charge", bench.call("charge"), request=message[1])
+
+    def with_new_ids(_):
+        return [uuid4().hex, {"event_id": uuid4().hex}]
+
+    consumer = bench.consumer(handler=pay, parse=with_new_ids, effects=[Effect(name="charge")])
+    with pytest.raises(LikelyMistake, match="the message's field event_id,"):
+        await consumer.consume(delivery(), retry_budget=0)
+
+
 @any_retry
 @virtual_time
 async def test_the_producer_may_send_a_field_that_would_be_generated(disturbance):
@@ -281,6 +296,7 @@ async def test_after_a_rollback_a_claim_has_the_schema_and_the_digest_that_0_15_
     document, step = await interrupted_step(Shop("a crash"))
 
     assert document.body["marker"]["schema"] == 3
+    assert "request" not in document.body["marker"]
     assert step.keys() == {"begunAt", "request", "essence"}
     assert step["request"] == "2c7c8c411972788fb4d8c434a890223d"  # 0.15.0 computes this for Fee(cents=500).
 

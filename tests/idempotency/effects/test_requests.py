@@ -93,6 +93,27 @@ async def test_a_result_is_never_returned_for_another_request(after):
 
 
 @virtual_time
+async def test_another_request_for_a_recorded_call_is_rejected_without_asking_the_provider():
+    asked = []
+
+    async def look_up(key):
+        asked.append(key)
+
+    assert ending(await Payout(look_up=look_up).again_with(150)) == "Unaccounted"
+    assert asked == []
+
+
+@virtual_time
+async def test_a_call_without_a_request_stores_no_digest():
+    payout = Payout(explicit=False)
+    with pytest.raises(TransientFailure):
+        await payout.payer.consume(delivery(), retry_budget=0)
+
+    (claim,) = await payout.listed()
+    assert claim.document.body["marker"]["effects"]["charge"].keys().isdisjoint({"request", "essence"})
+
+
+@virtual_time
 async def test_a_call_in_doubt_is_not_repeated_with_another_request():
     payout = Payout(before=[TransientFailure("504")], keys_honoured_for=DAY)
     outcome = await payout.again_with(150)

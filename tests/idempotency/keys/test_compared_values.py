@@ -66,6 +66,17 @@ def test_an_unknown_type_is_named_without_its_value() -> None:
     assert str(raised.value) == "A value of type complex has no JSON form"
 
 
+def test_a_whole_number_is_the_same_if_a_model_writes_it_as_a_float() -> None:
+    class Price(BaseModel):
+        cents: int
+
+        @field_serializer("cents")
+        def as_float(self, cents: int) -> float:
+            return float(cents)
+
+    assert canonical_json(Price(cents=5)) == b'{"cents": 5}'
+
+
 def test_the_error_of_a_model_is_not_quoted() -> None:
     class Card(BaseModel):
         number: str

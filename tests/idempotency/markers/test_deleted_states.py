@@ -147,6 +147,20 @@ async def test_an_entity_keeps_both_its_marker_and_its_version():
     assert isinstance(await harness.send("registrations", ADA, message_id="r1"), Duplicate)
 
 
+async def test_a_state_with_the_version_of_an_entity_that_no_state_has_replaced_is_stale():
+    harness = shop(has_entities=True)
+    await harness.send("registrations", ADA)
+    assert isinstance(await harness.send("profiles", profile(0)), Stale)
+
+
+async def test_a_copy_does_not_extend_the_life_of_a_state():
+    harness = shop()
+    for _ in range(2):
+        await harness.send("profiles", profile(5, ttl=60))
+        await harness.advance(timedelta(seconds=40))
+    assert await harness.get("people", "acme", "ada") is None
+
+
 async def test_a_short_lived_state_cannot_take_over_an_entitys_marker():
     harness = shop(has_entities=True)
     await harness.send("registrations", ADA)

@@ -7,7 +7,17 @@ import pytest
 from pydantic import BaseModel
 
 from shared.app import Adapters, IdempotentApp, Runtime
-from shared.idempotency import Duplicate, Effect, InboxMarker, Processed, Rejected, RetentionWindow, TransientFailure
+from shared.idempotency import (
+    Duplicate,
+    Effect,
+    EntityAsMarker,
+    InboxMarker,
+    Processed,
+    Refused,
+    Rejected,
+    RetentionWindow,
+    TransientFailure,
+)
 from shared.idempotency.database.store import Replace
 from shared.operations.failed_messages.copies.prediction import Advice, predict
 from shared.testing import Harness
@@ -201,6 +211,44 @@ async def test_a_copy_does_not_extend_the_life_of_an_entity(cents):
         await harness.send("invoices", INVOICE | {"cents": sent})
         await harness.advance(timedelta(days=21))
     assert await harness.get("books", "acme", "17") is None
+
+
+async def create_invoice(message, work):
+    if "is_refused" in message:
+        raise Refused("The invoice is void.")
+    work.create({"id": "invoice", **message})
+
+
+async def erase_invoice(message, work):
+    await work.get("invoice")
+    work.delete("invoice")
+
+
+def invoicing(bench, retention):
+    return bench.consumer(handler=create_invoice, placement=EntityAsMarker(lambda _: "invoice", retention), renews=True)
+
+
+@pytest.mark.parametrize(
+    ("later", "is_kept"),
+    [(delivery(attempt=2), True), (delivery({"is_refused": True}, message_id="m2", attempt=2), False)],
+    ids=["a copy", "another message"],
+)
+@pytest.mark.parametrize(("retention", "days"), [(DAY, 1), (None, 30)], ids=["a retention", "the default"])
+async def test_only_a_copy_of_its_own_message_keeps_a_tombstone(inbox, retention, days, later, is_kept):
+    await invoicing(inbox, retention).consume(delivery())
+    await inbox.consumer(name="erase", handler=erase_invoice).consume(delivery())
+
+    inbox.clock.advance(3 * QUARTER * days)
+    await invoicing(inbox, retention).consume(later)
+    inbox.clock.advance(3 * QUARTER * days)
+    assert bool(await inbox.memory.read("1", "invoice")) is is_kept
+
+
+async def test_an_entity_may_have_its_own_field_renewed_at(inbox):
+    message = delivery({"renewedAt": "last spring"})
+    await invoicing(inbox, DAY).consume(message)
+
+    assert isinstance(await invoicing(inbox, DAY).consume(message), Duplicate)
 
 
 async def test_a_marker_without_a_time_to_live_does_not_get_one(inbox):

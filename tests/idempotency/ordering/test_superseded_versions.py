@@ -1,9 +1,14 @@
 """A strict version counts although its handler raises `Superseded`."""
 
+from dataclasses import replace
+from datetime import timedelta
+
 import pytest
 
 from shared.idempotency import Effect, Processed, Reason, Stale, Superseded, TransientFailure, Versions
 from shared.idempotency.config.sessions import SessionSettings
+from shared.idempotency.ordering.backlog import Address
+from shared.idempotency.ordering.session_changes import give_up_first
 from tests.support.counter import delivery, kinds, parse
 
 STRICT = Versions(lambda delivery: parse(delivery)["version"], entity=lambda _: "order", strict=True)
@@ -71,3 +76,12 @@ async def test_a_version_is_not_counted_while_its_call_is_unaccounted(inbox):
     assert (await consumer.consume(step(1, is_outdated=True))).reason is Reason.UNACCOUNTED
     with pytest.raises(TransientFailure, match="Version 1 has not arrived"):
         await consumer.consume(step(2), retry_budget=0)
+
+
+async def test_the_copy_of_a_message_that_was_given_up_is_dropped_without_waiting_for_its_version(inbox):
+    consumer = inbox.consumer(handler=apply, versions=STRICT, sessions=SessionSettings(10))
+    await consumer.consume(delivery(raw=b"{", message_id="step-2"))
+    await give_up_first(inbox.memory, Address("add", "1"), "step-2", inbox.clock.now())
+
+    copy = replace(step(2), enqueued_at=inbox.clock.now() - timedelta(seconds=1))
+    assert await consumer.consume(copy, retry_budget=0) == Stale("An operator has given up this message.")

@@ -2,9 +2,19 @@
 
 import pytest
 
-from shared.idempotency import Conflict, Create, Delete, EntityAsMarker, Processed, Reason, Rejected, Replace
+from shared.idempotency import (
+    Conflict,
+    Create,
+    Delete,
+    EntityAsMarker,
+    Processed,
+    Reason,
+    Rejected,
+    Replace,
+    TransientFailure,
+)
 from shared.idempotency.documents.merging import merge
-from tests.support.counter import DAY, Bench, delivery, kinds, many
+from tests.support.counter import DAY, Bench, delivery, kinds, many, parse
 
 
 def recording_commits(bench):
@@ -34,6 +44,71 @@ async def test_a_commit_that_is_too_large_is_halved_and_no_handler_runs_again():
     assert kinds(await bench.consumer().consume_all(many(20))) == [Processed] * 20
     assert [size // 2 for size in sizes] == [5, 7, 4, 4]
     assert (len(runs), await bench.total()) == (20, 20)
+
+
+def own_ids(work, count):
+    return [f"{work.delivery.message_id}-{number}" for number in range(count)]
+
+
+async def rewrites_the_same_60(message, work):
+    for number in range(60):
+        work.upsert({"id": f"seat-{number}"})
+
+
+async def creates_its_own_60(message, work):
+    for id in own_ids(work, 60):
+        work.create({"id": id})
+
+
+async def reads_its_own(message, work):
+    work.upsert(await work.get(work.delivery.message_id) or {"id": work.delivery.message_id})
+
+
+@pytest.mark.parametrize(
+    ("handler", "expected"),
+    [(rewrites_the_same_60, [63]), (creates_its_own_60, [61, 61, 61]), (reads_its_own, [6])],
+)
+async def test_events_share_a_commit_as_far_as_it_has_room(handler, expected):
+    bench = Bench(handler=handler)
+    sizes = recording_commits(bench)
+
+    assert kinds(await bench.consumer().consume_all(many(3))) == [Processed] * 3
+    assert sizes == expected
+    assert bench.store.calls.count("commit") == len(expected)
+
+
+async def test_a_first_event_that_leaves_no_room_for_the_fence_is_rejected_alone():
+    runs = []
+
+    async def handler(message, work):
+        runs.append(message)
+        assert len(runs) < 10, "the batch makes no progress"
+        await work.get("settings")
+        for id in own_ids(work, message["amount"]):
+            work.create({"id": id})
+
+    batch = [delivery({"amount": 99}, message_id="large"), delivery({"amount": 1}, message_id="small")]
+    large, small = await Bench(handler=handler).consumer().consume_all(batch, retry_budget=0)
+    assert (large.reason, small) == (Reason.TOO_LARGE, Processed(None))
+
+
+async def test_a_failure_that_rests_on_no_write_counts_although_its_group_needs_two_commits():
+    parsed = []
+
+    def noting(received):
+        parsed.append(received.message_id)
+        return parse(received)
+
+    async def handler(message, work):
+        if work.delivery.message_id == "down":
+            raise TransientFailure("The scanner is down.")
+        work.create({"id": work.delivery.message_id, "image": "x" * 1_200_000})
+
+    bench = Bench(handler=handler)
+    batch = [delivery(raw=b"{", message_id="invalid"), *many(2), delivery(message_id="down")]
+    with pytest.raises(TransientFailure, match="scanner"):
+        await bench.consumer(parse=noting).consume_all(batch, retry_budget=0)
+    assert parsed == ["invalid", "1-0", "1-1", "down"]
 
 
 async def test_a_store_that_returns_no_etags_makes_later_units_run_again():

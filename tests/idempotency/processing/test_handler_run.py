@@ -14,8 +14,13 @@ from shared.idempotency import (
     Refused,
     TransientFailure,
     Upsert,
+    Versions,
 )
-from tests.support.counter import Bench, add, delivery, kinds, many
+from shared.idempotency.handlers.thread_pool import HandlerThreads
+from tests.support.consumers import changed_consumer
+from tests.support.counter import Bench, add, delivery, kinds, many, spread
+from tests.support.effect_bench import EffectBench, virtual_time
+from tests.support.memory_queries import documents_with
 from tests.support.relaying import EVENTS
 
 
@@ -126,6 +131,7 @@ async def test_what_can_never_be_stored_is_rejected_at_once_and_named(inbox, doc
     *healthy, last = await inbox.consumer(handler=handler).consume_all(many(3))
     assert (kinds(healthy), last.reason, inbox.clock.slept) == ([Processed] * 2, Reason.FAILED, [])
     assert named in last.description
+    assert last.is_from_library
 
 
 @pytest.mark.parametrize("size", [1, 3])
@@ -142,3 +148,26 @@ async def test_check_first_keeps_a_copy_from_running_the_handler_for_one_more_re
     after_a_restart = bench.consumer(check_first=check_first)
     assert kinds(await after_a_restart.consume_all(many(size))) == [Duplicate] * size
     assert len(runs) == (size if check_first else 2 * size)
+
+
+async def test_a_handler_cannot_overwrite_a_version_counter_that_it_has_not_read(inbox):
+    versions = Versions(lambda _: 1, entity=lambda _: "order", strict=True)
+    await inbox.consumer(versions=versions).consume(delivery())
+    [counter] = documents_with(inbox.memory, "type", "version")
+
+    async def overwrite(message, work):
+        work.upsert({"id": counter.id})
+
+    outcome = await inbox.consumer(name="import", handler=overwrite).consume(delivery())
+    assert "belongs to the library" in outcome.description
+    assert await inbox.memory.read("1", counter.id) == counter
+
+
+@virtual_time
+async def test_an_async_handler_does_not_wait_for_the_threads_of_its_consumers_def_handlers():
+    bench = EffectBench()
+    consumer = bench.consumer(handler=lambda *_: asyncio.sleep(1), threads=HandlerThreads(1))
+    consumer = changed_consumer(consumer, runs_in_thread=False)
+
+    await asyncio.gather(*map(consumer.consume, spread(3)))
+    assert bench.clock.monotonic() == pytest.approx(1)

@@ -81,12 +81,13 @@ async def test_each_message_of_a_batch_refers_only_to_its_own_writes():
     ("message", "options", "expected"),
     [
         (PUBLISHED, {"identity": lambda _: "fee"}, hashes("cause/sent-1")),
+        (PUBLISHED, {"placement": EntityAsMarker(lambda _: "fee"), "handler": writing("fee")}, hashes("cause/sent-1")),
         (PUBLISHED, {}, None),
         (delivery(), {"identity": lambda _: "fee"}, None),
     ],
-    ids=["an identity", "the message id", "another producer"],
+    ids=["an identity", "an entity", "the message id", "another producer"],
 )
-async def test_a_published_message_gets_a_reference_only_if_its_id_is_not_the_identity(message, options, expected):
+async def test_a_published_message_gets_a_reference_only_if_its_id_does_not_find_the_marker(message, options, expected):
     bench = bench_for(writing())
     await bench.consumer(**options).consume(message)
     assert markers(bench)[0].get("refs") == expected

@@ -229,6 +229,20 @@ async def test_a_hanging_event_of_a_consumer_that_cannot_probe_is_parked_althoug
     assert list(hub.parked) == [5]
 
 
+@pytest.mark.parametrize(("effects", "waits"), [([], False), ([Effect(name="charge")], True)], ids=["none", "one"])
+@virtual_time
+async def test_only_a_consumer_without_effects_tries_an_event_ahead_of_one_with_a_known_fault(effects, waits):
+    async def handler(message, work):
+        if message["n"] in (0, 10):
+            raise KeyError
+
+    hub = Hub(lambda: consumer_of(handler, stream=True, effects=effects), key=lambda n: str(min(n, 10)))
+    await hub.read([0, 1])
+
+    assert (await hub.read([10, 11]) > 0) is waits
+    assert list(hub.parked) == [0, 10]
+
+
 @virtual_time
 async def test_a_hanging_event_at_the_end_of_a_batch_is_not_taken_for_a_network_error():
     async def handler(message, work):
