@@ -183,6 +183,26 @@ async def test_a_requeued_message_does_not_pass_one_that_is_refused_again(bench)
     assert bench.queue.texts == []
 
 
+@pytest.mark.parametrize("is_refused_again", [False, True], ids=["refused once", "refused after it was requeued"])
+async def test_a_requeued_message_waits_until_a_refused_one_is_retried(bench, is_refused_again):
+    bench.refuse_only("1", "2")
+    first, second = [await bench.commit(text) for text in "12"]
+    await bench.feed(first)
+    await bench.give_up(first)
+    await bench.feed(second)
+    if is_refused_again:
+        await bench.give_up(second)
+        await bench.feed(await bench.send_again(second))
+
+    bench.refuse_only()
+    await bench.feed(await bench.send_again(first))
+    assert bench.queue.texts == []
+
+    await bench.sweep()
+    await bench.sweep()
+    assert bench.queue.texts == list("21")
+
+
 async def test_a_requeued_message_of_another_partition_ends_no_wait(bench):
     first, *_ = await bench.blocked()
     await bench.give_up(first)

@@ -1,6 +1,7 @@
 """The relay keeps a sent message that the app itself reads, so that it can be replayed after a restore."""
 
 import json
+from contextlib import suppress
 from dataclasses import replace
 from datetime import timedelta
 
@@ -154,3 +155,21 @@ async def test_no_message_is_marked_before_an_earlier_one(bench: RelayBench) -> 
 
     times = [(await bench.stored(entry))["sentAt"] for entry in entries]
     assert times == sorted(times)
+
+
+@pytest.mark.parametrize(("is_read_by_app", "unmarked"), [(True, 101), (False, 100)])
+async def test_a_mark_that_keeps_failing_holds_back_only_those_of_kept_messages(
+    bench: RelayBench, is_read_by_app: bool, unmarked: int
+) -> None:
+    entries = [await stage(bench, number) for number in range(101)]
+
+    async def fail_for_the_first(partition, operations):
+        if operations[0].id == entries[0].id:
+            raise TransientFailure("The database is unavailable.")
+        return await bench.memory.commit(partition, operations)
+
+    bench.store.commit = fail_for_the_first
+    with suppress(TransientFailure):
+        await relay_of(bench, is_read_by_app=is_read_by_app).relay(entries)
+
+    assert sum(["sentAt" not in await bench.stored(entry) for entry in entries]) == unmarked

@@ -11,6 +11,7 @@ import pytest
 from shared.idempotency import Holding, Refused, TransientFailure
 from shared.idempotency.diagnostics.exception_text import SETTING
 from shared.telemetry import tracebacks
+from shared.telemetry.ends import failed_at
 from shared.telemetry.harmless import call_logging_errors
 from shared.testing.fakes import sandbox
 from tests.support.listening import Listener
@@ -115,3 +116,12 @@ async def test_the_harness_raises_the_exception_behind_a_500(case):
     harness, deliver = harness_for(CASES[case])
     with pytest.raises(Bug):
         await deliver(harness)
+
+
+@pytest.mark.parametrize(
+    ("kind", "has_place"), [(KeyError, True), (TransientFailure, False), (KeyboardInterrupt, False)]
+)
+def test_only_an_unexpected_exception_is_blamed_on_a_line(kind, has_place):
+    with pytest.raises(kind) as raised:
+        raise kind("Stopped.")
+    assert bool(failed_at(raised.value)) is has_place

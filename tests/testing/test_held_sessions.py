@@ -1,10 +1,15 @@
 """`Harness` holds a session behind its failing message."""
 
+import asyncio
+from datetime import timedelta
+
 import pytest
 
 from shared.app import IdempotentApp, Topology
-from shared.idempotency import Processed, Refused, TransientFailure
+from shared.idempotency import Busy, Effect, Processed, Refused, TransientFailure
 from shared.testing import Harness
+
+from .apps import bank, body
 
 
 class Parcels:
@@ -104,3 +109,33 @@ async def test_published_messages_wait_without_failing_later_calls():
     parcels.failing.clear()
     await parcels.tour("door")
     assert await parcels.stops() == ["depot", "hub", "van", "door"]
+
+
+async def test_the_first_failure_of_a_published_message_that_waited_fails_the_later_call():
+    parcels = Parcels()
+    parcels.failing["depot"] = KeyError("zone")
+    with pytest.raises(KeyError):
+        await parcels.tour("depot", "hub")
+    await parcels.tour("van")
+
+    parcels.failing = {"hub": ZeroDivisionError()}
+    with pytest.raises(ZeroDivisionError):
+        await parcels.tour("door")
+
+
+async def test_a_message_that_another_worker_has_claimed_holds_its_session():
+    app, options = bank(topology=Topology.from_json({}))
+    slow = Effect(name="charge", deadline=timedelta(hours=2))
+
+    @app.on_queue("in", **options, sessions=True, identity="cents", effects=[slow])
+    async def pay(message: dict, work):
+        await work.effect("charge", lambda _: asyncio.sleep(3600), request=message)
+
+    harness = Harness(app, real_effects=True)
+
+    async def in_another_session():
+        return [await harness.send("in", body(cents), session_id="second") for cents in (5, 7)]
+
+    _, outcomes = await asyncio.gather(harness.send("in", body(5), session_id="first"), in_another_session())
+    assert [type(outcome) for outcome in outcomes] == [Busy, Busy]
+    assert len(harness.calls("charge")) == 1

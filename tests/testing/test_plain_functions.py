@@ -62,6 +62,16 @@ async def test_a_route_without_a_template_has_its_functions_name():
     assert (await Harness(app).request("POST", "ping")).body == b"pong"
 
 
+async def test_a_route_may_annotate_its_request_with_a_union():
+    def ping(req: func.HttpRequest | None):
+        return "pong"
+
+    app, _ = bank()
+    route(app, ping, "ping")
+
+    assert (await Harness(app).request("GET", "ping")).body == b"pong"
+
+
 async def test_an_empty_str_gives_200_as_under_microsofts_host():
     app, _ = bank()
     route(app, lambda req: "", "items")
@@ -300,6 +310,18 @@ def test_a_function_that_cannot_get_its_messages_is_refused(decorators, text):
 
     with pytest.raises(LookupError, match=text):
         Harness(shop.app, deliver_to=["mail"])
+
+
+@pytest.mark.filterwarnings("ignore:.*receives batches")
+def test_a_function_that_takes_batches_is_refused():
+    app, _ = bank(strict=False)
+
+    @app.service_bus_queue_trigger("messages", "ServiceBusConnection", "mails", cardinality="many", data_type="binary")
+    @app.once("mail", identity=len, in_doubt="repeat")
+    def mail(messages): ...
+
+    with pytest.raises(LookupError, match="trigger for single messages"):
+        Harness(app, deliver_to=["mail"])
 
 
 @pytest.mark.parametrize(

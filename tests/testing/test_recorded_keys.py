@@ -86,8 +86,9 @@ def test_a_new_consumer_is_no_change(tmp_path):
         Harness(module.app)
 
 
-def test_a_blueprint_and_an_app_of_the_test_are_not_compared(tmp_path):
-    record(tmp_path)
+@pytest.mark.parametrize("source", [APPS["app"], APPS["plain app"]], ids=["app", "plain app"])
+def test_a_blueprint_and_an_app_of_the_test_are_not_compared(tmp_path, source):
+    record(tmp_path, source)
     edit(tmp_path)
     own = IdempotentApp(topology=tmp_path / "topology.json")
 

@@ -10,6 +10,8 @@ from shared.idempotency import Duplicate, Effect, Occurrence, Processed, Refused
 from shared.testing import Harness, Tick, UnfinishedStep, verify
 from tests.support.gym import MEMBER, MONTHLY, at
 
+from .apps import deposit, queue_app
+
 DAY = timedelta(days=1)
 FEB, MAR = at(2, 1, 2), at(3, 1, 2)
 
@@ -59,6 +61,21 @@ async def test_a_first_run_timer_runs_only_its_own_time():
     await harness.run_timer("billing", MAR)
 
     assert await invoices(harness, "billing") == ["03-01-02"]
+
+
+async def test_run_timer_runs_a_time_from_before_the_timers_first_run():
+    harness = Harness(billing(invoice), now=at(1, 22))
+
+    await harness.run_timer("billing", MAR)
+    await harness.run_timer("billing", FEB)
+
+    assert await invoices(harness, "billing") == ["02-01-02", "03-01-02"]
+
+
+async def test_time_passes_in_an_app_without_timers():
+    harness = Harness(queue_app(deposit), now=FEB)
+    await harness.run_timers(DAY)
+    assert harness.now == FEB + DAY
 
 
 async def test_a_time_that_the_old_schedule_keeps_runs_when_it_is_due():
@@ -180,6 +197,38 @@ async def test_verify_crashes_a_run_and_overlaps_two():
 
     assert result.faults.keys() >= {"crash before a call", "crash after a call", "duplicate", "lost response"}
     assert result.outcomes.keys() == {"Processed", "Duplicate", "Busy"}
+
+
+async def march(_now):
+    yield Occurrence("billing", MAR)
+
+
+@pytest.mark.parametrize(
+    ("options", "earlier_ticks"),
+    [({"for_each": MEMBER}, []), ({"due": march}, []), ({}, [Tick("billing", FEB)])],
+    ids=["for_each", "due", "a second run"],
+)
+async def test_verify_runs_a_timer_that_may_catch_up_after_the_messages_before_it(options, earlier_ticks):
+    app = IdempotentApp(database="gym")
+    members = app.container("members", partition_key="/memberId")
+
+    @app.on_queue("prices", container=members, partition=lambda _: "billing")
+    async def set_price(message: dict, work: UnitOfWork) -> None:
+        work.upsert({"id": "price"})
+
+    @app.on_timer(MONTHLY, name="billing", container=members, **options)
+    async def bill(occurrence: Occurrence, work: UnitOfWork) -> None:
+        if await work.get("price"):
+            await invoice(occurrence, work)
+
+    await verify(
+        app,
+        [*earlier_ticks, ("prices", {}), Tick("billing", MAR)],
+        documents=[("members", "billing", MEMBER)],
+        invariant=lambda run: bool(run.get("members", "billing", "invoice-03-01-02")),
+        now=at(1, 22),
+        schedules=10,
+    )
 
 
 async def test_verify_finds_a_step_that_charges_twice_after_a_crash():

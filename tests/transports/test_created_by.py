@@ -6,7 +6,7 @@ import pytest
 from pydantic import BaseModel
 
 from shared.app import IdempotentApp
-from shared.idempotency import Duplicate, Refused
+from shared.idempotency import Duplicate, Refused, State
 from shared.testing import Harness
 
 
@@ -66,3 +66,42 @@ async def test_concurrent_puts_after_a_deletion_create_once(harness):
     await close(harness)
     assert sorted(await asyncio.gather(put(harness, "paid"), put(harness, "paid"))) == [200, 201]
     assert len(harness.published()) == 2
+
+
+class VersionedProfile(Profile):
+    revision: int
+
+
+@pytest.fixture
+def states():
+    """Return a harness in which a latest-state consumer creates the documents."""
+    app = IdempotentApp(database="accounts")
+    users = app.container("users", partition_key="/userId")
+
+    @app.on_queue("profiles", container=users, partition="userId", latest_state=True)
+    def keep(message: dict) -> State:
+        return State({"id": message["userId"], **message}, message["revision"])
+
+    @app.on_queue("closures", container=users, partition="userId")
+    async def close(message: dict, work):
+        await work.get(message["userId"])
+        work.delete(message["userId"])
+
+    options = {"model": VersionedProfile, "writable": True, "created_by": "profiles"}
+    app.resource("users/{id}", name="user", container=users, **options)
+    return Harness(app)
+
+
+async def put_revision(harness, revision):
+    return (await harness.request("PUT", "users/u1", {"plan": "free", "revision": revision})).status_code
+
+
+@pytest.mark.parametrize(("revision", "status"), [(5, 409), (6, 201)])
+async def test_only_a_put_of_a_newer_state_creates_a_deleted_document_again(states, revision, status):
+    await put_revision(states, 5)
+    await close(states)
+    assert await put_revision(states, revision) == status
+
+
+async def test_concurrent_puts_of_one_state_both_succeed(states):
+    assert sorted(await asyncio.gather(put_revision(states, 5), put_revision(states, 5))) == [200, 201]

@@ -7,13 +7,16 @@ from shared.idempotency.ordering.versions import LATE_ZERO
 from shared.transports.dead_letter_text import from_dead_letter, to_dead_letter
 
 FIELDS = ' [idempotency {"code":"LateVersionZero"}]'
+DEFAULT_FIELDS = ' [idempotency {"code":"Other"}]'
 
 
 def test_a_handlers_own_text_is_stored_unchanged():
     assert to_dead_letter("Refused", "The account is closed.") == "The account is closed."
 
 
-@pytest.mark.parametrize("text", [LATE_ZERO, f"No.{FIELDS}", "No. Fix the cause, then resubmit.", ""])
+@pytest.mark.parametrize(
+    "text", [LATE_ZERO, f"No.{FIELDS}", f"No.{DEFAULT_FIELDS}", "No. Fix the cause, then resubmit.", ""]
+)
 def test_a_handlers_text_is_never_taken_for_the_librarys(text):
     read = from_dead_letter("Refused", to_dead_letter("Refused", text))
     assert (read, read.summary, read.code) == (text, text, Code.OTHER)
@@ -45,6 +48,7 @@ def test_a_code_of_a_later_release_gets_no_special_treatment():
         ("Refused", "No. [idempotency {]"),
         ("Refused", "No. [idempotency [1]]"),
         ("Refused", 'No. [idempotency {"code":7}]'),
+        ("Refused", 'No. [idempotency {"code":""}]'),
         ("Refused", 'No. [idempotency {"code":"LateVersionZero"}.'),
         ("Refused", '{"code":"LateVersionZero"}]'),
     ],

@@ -94,6 +94,15 @@ async def test_a_new_request_still_takes_one_commit_and_no_read():
     assert problem_in(await post(harness, "new")) == (409, "already-processed")
 
 
+async def test_a_conflict_on_a_document_is_not_taken_for_a_retry():
+    async def create(order: dict, work):
+        work.create({"id": "order"})
+
+    harness = Harness(app_for(create))
+    await post(harness, "old")
+    assert problem_in(await post(harness, "old", key="order-32")) == (409, "already-exists")
+
+
 async def test_a_retry_is_not_refused_because_of_its_own_first_try():
     async def reserve(order: dict, work):
         if await work.get("seat"):
@@ -306,3 +315,13 @@ async def test_a_function_key_names_its_client_wherever_the_host_accepts_it(firs
     await send(first_place, "first")
     retry = await send(second_place, second_key)
     assert (retry.status_code, await total(harness)) == (200 if second_key == "first" else 409, 700)
+
+
+@pytest.mark.parametrize(("order", "cents"), [(ORDER, 700), (ORDER | {"cents": 50}, 750)], ids=["a retry", "another"])
+async def test_a_key_in_capitals_gets_only_the_same_request_that_was_recorded_as_anonymous(order, cents):
+    """Releases up to 0.16.0 took a client that sent `?Code=` for anonymous."""
+    harness = Harness(app_for())
+    await harness.request("POST", "orders", ORDER, idempotency_key="k")
+
+    response = await harness.request("POST", "orders?Code=first", order, idempotency_key="k")
+    assert (response.status_code, await total(harness)) == (200, cents)

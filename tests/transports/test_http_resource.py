@@ -6,8 +6,11 @@ from typing import Any
 
 import azure.functions as func
 import pytest
+from pydantic import BaseModel
 
-from shared.idempotency import Duplicate, TransientFailure
+from shared.app import IdempotentApp
+from shared.idempotency import Create, Duplicate, TransientFailure
+from shared.testing import Harness
 from tests.support import examples
 from tests.support.http_requests import problem_in, request
 from tests.support.http_shop import Shop
@@ -95,3 +98,39 @@ async def test_invalid_requests_and_outages_get_problem_responses() -> None:
     assert problem_in(await shop.get("customers", put("nobody"))) == (404, "not-found")
     shop.customers.on_read = [TransientFailure("down")]
     assert problem_in(await shop.get("customers", put())) == (503, "unavailable")
+
+
+class Note(BaseModel):
+    type: str
+    consumer: str
+
+
+COUNTER_ID = "version-" + "0" * 40
+COUNTER = {"type": "version", "consumer": "orders"}
+NOTE = {"type": "note", "consumer": "Ada"}
+
+
+def notes():
+    """Return a harness whose resource accepts every id."""
+    app = IdempotentApp(database="shop")
+    container = app.container("notes", partition_key="/owner")
+    app.resource("notes/{id}", name="note", container=container, model=Note, writable=True, is_name=bool)
+    return Harness(app)
+
+
+@pytest.mark.parametrize(
+    ("id", "body", "status"),
+    [(COUNTER_ID, NOTE, 201), (COUNTER_ID, COUNTER, 400), ("marker-1", NOTE, 404)],
+    ids=["a document with the id of a counter", "a counter", "a marker"],
+)
+async def test_a_put_cannot_create_one_of_the_librarys_documents(id, body, status):
+    assert (await notes().request("PUT", f"notes/{id}", body)).status_code == status
+
+
+@pytest.mark.parametrize(("method", "status"), [("GET", 404), ("PUT", 400)])
+async def test_no_request_reaches_a_version_counter(method, status):
+    harness = notes()
+    await harness._sandbox.stores["notes"].memory.commit(COUNTER_ID, [Create(COUNTER_ID, COUNTER)])
+
+    response = await harness.request(method, f"notes/{COUNTER_ID}", NOTE, headers={"If-Match": "*"})
+    assert response.status_code == status

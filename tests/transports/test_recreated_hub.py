@@ -12,6 +12,7 @@ from shared.idempotency import (
     Duplicate,
     Effect,
     EntityAsMarker,
+    InboxMarker,
     Processed,
     Replace,
     Stale,
@@ -21,6 +22,7 @@ from shared.transports.event_batch import arrivals_of
 from shared.transports.parking import Position
 from shared.transports.resubmission import producer_properties, sent_again
 from tests.support.counter import DAY, Bench, delivery, kinds
+from tests.support.memory_queries import documents_with
 
 HOUR = 3600
 
@@ -130,12 +132,52 @@ async def test_a_cloud_event_is_identified_by_its_own_id():
 
 
 async def test_entities_named_after_the_message_id_are_both_created():
-    async def create(message, work):
-        work.create({"id": work.delivery.message_id})
-
-    bench = Bench(placement=EntityAsMarker(lambda event: event.message_id), handler=create)
+    bench = creating()
     _, new = await two_hubs(bench, bench.consumer(), 1)
     assert kinds(await bench.consumer().consume_all(new * 2)) == [Processed, Duplicate]
+
+
+def creating(**fields):
+    """Return a bench whose handler creates an entity that is named after the event."""
+
+    async def create(message, work):
+        work.create({"id": work.delivery.message_id, **fields})
+
+    return Bench(placement=EntityAsMarker(lambda event: event.message_id, DAY), handler=create)
+
+
+async def test_a_new_event_does_not_extend_the_life_of_the_old_entity():
+    bench = creating(ttl=DAY.seconds)
+    _, new = await two_hubs(bench, bench.consumer(), 1)
+    await bench.consumer().consume_all(new)
+
+    await bench.clock.sleep(DAY.seconds - HOUR / 2)
+    assert await bench.memory.read("1", "0") is None
+
+
+async def test_a_new_event_stays_a_duplicate_when_the_old_entitys_tombstone_would_have_expired():
+    async def erase(message, work):
+        await work.get("0")
+        work.delete("0")
+
+    bench = creating()
+    _, new = await two_hubs(bench, bench.consumer(), 1)
+    await bench.consumer(name="erase", handler=erase, placement=InboxMarker(DAY)).consume(delivery())
+    await bench.clock.sleep(HOUR)
+    await bench.consumer().consume_all(new)
+
+    await bench.clock.sleep(DAY.seconds - HOUR / 2)
+    assert kinds(await bench.consumer().consume_all(new)) == [Duplicate]
+
+
+async def test_a_new_event_does_not_rewrite_an_old_marker_that_never_expires():
+    bench = Bench()
+    _, new = await two_hubs(bench, bench.consumer(), 1)
+    [marker] = documents_with(bench.memory, "type", "marker")
+    [etag] = await bench.memory.commit("1", [Replace(marker.id, marker.body, marker.etag)])
+
+    await bench.consumer().consume_all(new)
+    assert (await bench.memory.read("1", marker.id)).etag == etag
 
 
 async def test_each_event_makes_its_own_external_call():

@@ -41,6 +41,12 @@ async def test_an_event_is_a_duplicate_in_every_mode() -> None:
     assert shop.parked == []
 
 
+async def test_a_cloud_event_that_mentions_an_event_time_is_not_taken_for_an_event_grid_event() -> None:
+    shop = Shop()
+    await shop.tell(sent(event() | {"comment": "eventTime"}, STRUCTURED))
+    assert shop.ends() == ["Processed"]
+
+
 async def test_rejected_events_are_parked_and_acknowledged() -> None:
     """The webhook stores rejected events and returns success, because a 400 makes Event Grid drop the whole batch."""
     shop = Shop()

@@ -6,7 +6,9 @@ from uuid import uuid4
 
 import pytest
 from idempotent_consumers import Effect, Occurrence, Refused
-from idempotent_consumers.testing import Tick, verify
+from idempotent_consumers.testing import Harness, Tick, verify
+
+from shared.testing.calls import INVOCATION
 
 from ..apps import TWO, bank, body, failure, queue_app, real_call
 
@@ -70,6 +72,19 @@ async def test_a_copy_that_runs_after_the_commit_does_not_change_the_expected_ti
     app.on_queue(later, **options)(appends)
 
     assert (await verify(app, ONE, schedules=100)).outcomes["Duplicate"]
+
+
+async def test_the_time_of_a_run_counts_as_committed_only_with_its_commit_and_not_with_its_claim():
+    times = []
+
+    async def handler(message: dict, work):
+        await pays(message, work)
+        committed = INVOCATION.get().committed_times
+        times.extend([dict(committed), committed])
+
+    await Harness(queue_app(handler, effects=PAY), now=NOW).send("in", body())
+    after_claim, after_commit = times
+    assert (after_claim, list(after_commit.values())) == ({}, [NOW])
 
 
 async def test_a_subscriber_with_a_generated_identity_may_store_the_time():

@@ -1,9 +1,11 @@
 """`verify` delivers a delayed message, and what follows from it, with a clock that is ahead by the delay."""
 
+import asyncio
 from datetime import UTC, datetime, timedelta
+from functools import partial
 
 import pytest
-from idempotent_consumers import Effect, Versions
+from idempotent_consumers import Effect, State, TransientFailure, Versions
 from idempotent_consumers.app import Topology
 from idempotent_consumers.testing import verify
 
@@ -123,7 +125,8 @@ async def test_a_reference_run_has_its_own_delays_and_does_not_move_the_shared_c
     assert waits == {0}
 
 
-async def test_an_immediate_and_a_delayed_message_share_a_claim():
+@pytest.mark.parametrize("versions", [None, Versions("cents", entity="account")], ids=["no versions", "versions"])
+async def test_an_immediate_and_a_delayed_message_share_a_claim(versions):
     app, options = bank()
     charges = app.queue("charges")
 
@@ -132,7 +135,7 @@ async def test_an_immediate_and_a_delayed_message_share_a_claim():
         work.publish(charges.message(message))
         work.publish(charges.message(message, delay=3 * DAY))
 
-    @app.on_queue(charges, **options, identity="account", effects=[Effect(name="charge")])
+    @app.on_queue(charges, **options, identity="account", versions=versions, effects=[Effect(name="charge")])
     async def charge(message: dict, work):
         await work.effect("charge", real_call, request=message)
 
@@ -148,13 +151,22 @@ async def test_a_version_that_is_the_due_time_is_not_in_the_far_future():
     await verify(app, messages, now=NOW, invariant=lambda run: bool(run.documents("accounts")), schedules=0)
 
 
-async def test_a_delayed_message_follows_the_immediate_ones_of_its_session():
+async def test_a_latest_state_may_have_the_due_time_as_its_version():
+    def keep(message: dict) -> State:
+        return State({"id": "price"}, NOW + 30 * DAY)
+
+    app = chain(30 * DAY, last=keep, latest_state=True)
+    await verify(app, ONE, now=NOW, invariant=lambda run: bool(run.documents("accounts")), schedules=0)
+
+
+@pytest.mark.parametrize("delays", [(2, 1, 0), (0, 2, 1)], ids=str)
+async def test_a_delayed_message_follows_the_immediate_ones_of_its_session(delays):
     app, options = bank()
     steps = app.queue("steps", sessions=True)
 
     @app.on_queue("in", **options, publishes=[steps])
     async def plan(message: dict, work):
-        for days in (2, 1, 0):
+        for days in delays:
             work.publish(steps.message(body(days), delay=days * DAY, session_id="s"))
 
     @app.on_queue(steps, **options, sessions=True)
@@ -163,6 +175,33 @@ async def test_a_delayed_message_follows_the_immediate_ones_of_its_session():
         work.upsert(log | {"days": [*log["days"], message["cents"]]})
 
     await verify(app, ONE, invariant=lambda run: run.get("accounts", "a", "log")["days"] == [0, 1, 2], schedules=0)
+
+
+async def ask_for_quote(cents, key): ...
+
+
+async def test_no_message_overtakes_a_delayed_one_of_its_session_that_is_being_retried():
+    app, options = bank()
+    steps = app.queue("steps", sessions=True)
+
+    @app.on_queue("in", **options, publishes=[steps])
+    async def plan(message: dict, work):
+        await asyncio.sleep(0 if message["cents"] else 600)
+        work.publish(steps.message(message, delay=message["cents"] * DAY, session_id="s"))
+
+    @app.on_queue(steps, **options, sessions=True, effects=[Effect(name="quote", repeatable=True)])
+    async def step(message: dict, work):
+        await work.effect("quote", partial(ask_for_quote, message["cents"]), request=None)
+        if message["cents"] and work.delivery.attempt == 1:
+            raise TransientFailure("The rates are missing.", retry_after=3600)
+
+        log = await work.get("log") or {"id": "log", "days": []}
+        work.upsert(log | {"days": [*log["days"], message["cents"]]})
+
+    def commits_first_what_began_first(run):
+        return run.get("accounts", "a", "log")["days"][0] == run.calls("quote")[0].args[0]
+
+    await verify(app, [("in", body(1)), ("in", body(0))], invariant=commits_first_what_began_first, schedules=30)
 
 
 def rescheduling(delay, message_id=None, **consumer_options):
@@ -181,6 +220,20 @@ async def test_a_handler_that_reschedules_itself_gets_the_first_such_message():
     await verify(rescheduling(DAY), ONE, invariant=lambda run: len(run.published("in")) == 2, schedules=0)
 
 
+async def test_a_delayed_handler_gets_each_immediate_message_that_it_publishes_to_itself():
+    app, options = bank()
+    queue = app.queue("in")
+
+    @app.on_queue(queue, **options, publishes=[queue])
+    async def count_down(message: dict, work):
+        await add(work, 1)
+        if left := message["cents"]:
+            work.publish(queue.message(body(left - 1), delay=DAY if left == 2 else None))
+
+    messages = [("in", body(2))]
+    await verify(app, messages, invariant=lambda run: run.get("accounts", "a", "balance")["cents"] == 3, schedules=0)
+
+
 async def test_rescheduling_under_the_same_identity_fails():
     assert "Give each one its own identity" in await failure(rescheduling(DAY, identity="account"), ONE)
 
@@ -188,6 +241,25 @@ async def test_rescheduling_under_the_same_identity_fails():
 async def test_an_identity_may_return_after_its_marker_has_expired():
     result = await verify(rescheduling(365 * DAY, identity="account"), ONE, schedules=0)
     assert result.outcomes["Processed"] > 0
+
+
+async def test_an_identity_never_returns_to_an_entity_that_holds_its_marker():
+    app, options = bank(topology=Topology.from_json({}))
+    queue = app.queue("in")
+
+    @app.on_queue(queue, **options, identity="account", entity_id="account", publishes=[queue])
+    async def renew(message: dict, work):
+        work.create({"id": message["account"]})
+        work.publish(queue.message(message, delay=365 * DAY))
+
+    assert "Give each one its own identity" in await failure(app, ONE)
+
+
+async def test_a_value_that_cannot_be_stored_is_found_behind_a_long_delay():
+    async def expire(message: dict, work):
+        work.upsert({"id": "a/b"})
+
+    assert "cannot be stored" in await failure(chain(365 * DAY, last=expire), ONE)
 
 
 async def test_an_id_may_return_only_after_the_duplicate_detection_window():

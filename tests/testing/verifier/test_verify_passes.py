@@ -7,7 +7,7 @@ from uuid import uuid4
 
 import pytest
 from idempotent_consumers import AfterRejection, Effect, Occurrence, Refused, State, TransientFailure, Versions
-from idempotent_consumers.app import Entity
+from idempotent_consumers.app import Entity, Topology
 from idempotent_consumers.testing import Message, Request, Tick, verify
 from pydantic import BaseModel
 
@@ -268,3 +268,16 @@ async def test_a_destination_that_sends_immediately_passes():
         work.publish(events.message(body(await deposit(message, work))))
 
     await passes(app)
+
+
+async def test_a_sessions_message_may_be_rejected_on_its_last_delivery():
+    app, options = bank(
+        topology=Topology.from_json({"queues": {"in": {"requiresSession": True, "maxDeliveryCount": 2}}})
+    )
+
+    @app.on_queue("in", **options, sessions=True)
+    async def convert(message: dict, work):
+        raise TransientFailure("The rates are missing.", retry_after=3600)
+
+    result = await verify(app, [Message("in", body(), session_id="a")], schedules=0)
+    assert result.outcomes.keys() == {"Failed"}
