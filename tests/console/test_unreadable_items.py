@@ -94,6 +94,11 @@ async def audit_rows(hotel, damage):
     await hotel.services.write_row(trail.TABLE, row)
 
 
+async def parked_rows(hotel, damage):
+    damage(columns := {})
+    await parked_events(hotel, columns)
+
+
 parked_outbox = partial(outbox_messages, state="parked")
 refused_outbox = partial(outbox_messages, state="refused")
 
@@ -105,6 +110,8 @@ CASES = {
     "entry of another type": ("sessions", blocked_sessions, lambda body: body.update(awaited=[7]), "faulty"),
     "parked without a field": ("outbox", parked_outbox, lambda body: body["parked"].pop("reason"), "faulty"),
     "refused of another type": ("outbox", refused_outbox, lambda body: body.update(refused=True), "faulty"),
+    "column of another type": ("parked", parked_rows, lambda row: row.update(SequenceNumber="0"), "portal"),
+    "invalid time": ("parked", parked_rows, lambda row: row.update(ParkedAt="yesterday"), "portal"),
     "newer record": ("timers", timer_records, lambda fields: fields.update(format=99), "night-audit"),
     "record without a field": ("timers", timer_records, lambda fields: fields.pop("steps"), "night-audit"),
     "row with invalid JSON": ("audit", audit_rows, lambda row: row.update(Subjects="["), "00000001"),

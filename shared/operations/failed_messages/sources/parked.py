@@ -18,6 +18,7 @@ from ....transports.parking import Kept
 from ....transports.resubmission import producer_properties
 from ...environment.app_code import AppCode
 from ...environment.services import Services
+from ...environment.unreadable import skipping_unreadable
 from ...errors import Gaps, InvalidRequest, ServiceUnavailable, gather
 from ...text import first_names
 from ..identification import ids_and_keys, partitions_of, salvaged_key
@@ -169,7 +170,7 @@ class ParkedEvents:
         if not self._services.has_storage and Service.STORAGE not in self._services.runtime.declarations.services:
             return
         async with self._services.calling(Service.STORAGE):
-            rows = ParkedRows(self._services.storage).all()
+            rows = ParkedRows(self._services.storage).all(skipping_unreadable)
         async for row in self._services.each(Service.STORAGE, rows):
             message = FailedMessage(
                 name=name_of(row),
