@@ -482,7 +482,7 @@ async def test_a_discard_audits_text_that_is_not_base64(shop, tmp_path):
 async def test_a_thousand_messages(shop):
     await asyncio.gather(*(asyncio.to_thread(shop.poison, *range(start, 1_000, 4)) for start in range(4)))
     assert (await shop.cli.json("dead-letters", "resubmit", *LABELS, *WHY))["counts"] == {"resubmitted": 1_000}
-    assert len(shop.requests) < 3_200
+    assert len(shop.requests) < 4_200  # Four for each message, one of which reads the state of its key.
     assert (shop.texts("labels"), shop.length()) == (sorted(shop.text(label(id)) for id in range(1_000)), 0)
 
 
