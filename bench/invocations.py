@@ -36,7 +36,7 @@ def _utc(after: timedelta = timedelta()) -> str:
 
 
 def _deposit(account: str) -> bytes:
-    return json.dumps({"account_id": account, "cents": CENTS}).encode()
+    return json.dumps({"deposit_id": uuid.uuid4().hex, "account_id": account, "cents": CENTS}).encode()
 
 
 def queue_deposit(accounts: Sequence[str]) -> Invocation:

@@ -28,6 +28,7 @@ accounts = client.get_database_client("bank").get_container_client("accounts")
 
 
 class Deposit(BaseModel):
+    deposit_id: str
     account_id: str
     cents: int
 
@@ -69,7 +70,7 @@ async def commit(account: str, deposits: dict[str, Deposit]) -> None:
 @app.service_bus_queue_trigger("message", "ServiceBusConnection", "deposits", data_type=func.DataType.BINARY)
 async def deposit(message: func.ServiceBusMessage) -> None:
     sent = Deposit.model_validate_json(message.get_body())
-    await commit(sent.account_id, {str(message.message_id): sent})
+    await commit(sent.account_id, {sent.deposit_id: sent})
 
 
 @app.event_hub_message_trigger(
@@ -79,6 +80,6 @@ async def deposit_batch(events: typing.List[func.EventHubEvent]) -> None:  # noq
     by_account: dict[str, dict[str, Deposit]] = defaultdict(dict)
     for event in events:
         sent = Deposit.model_validate_json(event.get_body())
-        by_account[sent.account_id][str(event.sequence_number)] = sent
+        by_account[sent.account_id][sent.deposit_id] = sent
 
     await asyncio.gather(*(commit(account, deposits) for account, deposits in by_account.items()))

@@ -33,7 +33,7 @@ async def deliver(app: func.FunctionApp) -> None:
     else:
         function = functions["deposit"]
         message = ServiceBusMessage(
-            body=json.dumps({"account_id": id, "cents": 100}).encode(),
+            body=json.dumps({"deposit_id": id, "account_id": id, "cents": 100}).encode(),
             message_id=id,
             lock_token=id,
             delivery_count=1,

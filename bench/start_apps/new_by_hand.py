@@ -13,6 +13,7 @@ accounts = client.get_database_client("bank").get_container_client("accounts")
 
 
 class Deposit(BaseModel):
+    deposit_id: str
     account_id: str
     cents: int
 
@@ -25,9 +26,9 @@ async def deposit(message: func.ServiceBusMessage) -> None:
     except CosmosResourceNotFoundError:
         cents = 0
     documents = [
-        {"id": f"marker-{message.message_id}"},
+        {"id": f"marker-{sent.deposit_id}"},
         {"id": "balance", "cents": cents + sent.cents},
-        {"id": f"outbox-{message.message_id}", "body": sent.model_dump()},
+        {"id": f"outbox-{sent.deposit_id}", "body": sent.model_dump()},
     ]
     batch = [("create", (each | {"accountId": sent.account_id},)) for each in documents]
     await accounts.execute_item_batch(batch, sent.account_id)

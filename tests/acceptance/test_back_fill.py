@@ -49,7 +49,8 @@ class Shop:
         (self.folder / "function_app.py").write_text(source_of(TUTORIAL) + PUBLISHER + "".join(subscribers))
 
     def change(self, customer, cents):
-        run(self.folder, "send", "changes", "--wait", "0", body={"customer_id": customer, "cents": cents})
+        order = {"order_id": "unused", "customer_id": customer, "cents": cents}
+        run(self.folder, "send", "changes", "--wait", "0", body=order)
 
     def values(self, container, id, field):
         rows = run(self.folder, "documents", "list", container)["documents"]

@@ -65,6 +65,8 @@ def test_dev_stops_the_app_at_a_reload_until_the_change_is_accepted(shop):
 
         follow(shop, output)
         dev.until("Ready")
-        ((result,),) = run(shop, "send", "purchases", "--wait", "90", body={"customer_id": "c1", "cents": 5})["copies"]
+        ((result,),) = run(
+            shop, "send", "purchases", "--wait", "90", body={"order_id": "o1", "customer_id": "c1", "cents": 5}
+        )["copies"]
 
     assert result["outcome"] == "processed"

@@ -141,28 +141,29 @@ def follow_the_tutorial():
             console = urllib.parse.urljoin(link, signed_in.headers["Refresh"].partition("url=")[2])
         run("dev", exit_code=1)
 
-        sent = run("send", "orders", "order.json", "--id", "1", "--times", "2", "--wait", "120")
-        assert re.search("Copy 1: processed.*\n  Wrote total .*500.*\nCopy 2: dropped", sent), sent
-        assert "Copy 1: duplicate" in run("send", "orders", "order.json", "--id", "1", "--bypass-detection")
+        sent = run("send", "orders", "order.json", "--wait", "120")
+        assert re.search("Copy 1: processed.*\n  Wrote total .*500", sent), sent
+        assert "Copy 1: duplicate" in run("send", "orders", "order.json", "--wait", "120")
         assert document("total")["cents"] == 500
-        assert "duplicate delivery" in run("explain", "1")
+        assert "duplicate delivery" in run("explain", "order-1")
 
-        order = {"customer_id": "Łódź o'brien", "cents": 7}
+        order = {"order_id": "Łódź *", "customer_id": "Łódź o'brien", "cents": 7}
         assert "customers Łódź o'brien" in run("send", "orders", "--id", "Łódź *", body=order)
 
         Path("function_app.py").write_text(f"{starter}\n\n{outbox}", encoding="utf-8")
         running.until("count_refund(?s:.*)Ready")
-        refund = {"customer_id": "c1", "cents": 100}
-        assert "Published Refunded" in run("send", "refunds", "--id", "2", "--wait", "120", body=refund)
+        refund = {"refund_id": "refund-1", "customer_id": "c1", "cents": 100}
+        assert "Published Refunded" in run("send", "refunds", "--wait", "120", body=refund)
         running.until("shop-events/statistics: processed")
-        assert "Malformed" in run("send", "refunds", "--id", "3", body={"customer_id": "c1"}, exit_code=1)
+        invalid = {"refund_id": "refund-2", "customer_id": "c1"}
+        assert "Malformed" in run("send", "refunds", body=invalid, exit_code=1)
         assert "dead-letters resubmit refunds:2" in run("status", exit_code=1)
         with browser.open(console, timeout=SECONDS) as overview:
             assert b"Malformed" in overview.read()
 
-        Path("refund.json").write_text('{"customer_id": "c1", "cents": 50}', encoding="utf-8")
+        Path("refund.json").write_text(json.dumps(invalid | {"cents": 50}), encoding="utf-8")
         why = "The amount was missing."
-        run("dead-letters", "resubmit", "--message-id", "3", "--body", "refund.json", "--why", why)
+        run("dead-letters", "resubmit", "refunds:2", "--body", "refund.json", "--why", why)
         running.until("shop-events/statistics: processed")
         assert (document("total")["cents"], document("refunds")["count"]) == (350, 2)
         stop(running)
@@ -173,11 +174,11 @@ def run_beside_another_host():
     Path("local.settings.json").write_text('{"Values": {"Colour": "green"}}', encoding="utf-8")
     with dev("--no-host") as running:
         folder = running.until(r"(?:cd|Set-Location -LiteralPath) '?(.*?func-\w+)(?s:.*)Ready")[1]
-        assert "amount was missing" in run("explain", "3")  # Azurite saved its data when it was stopped.
+        assert "amount was missing" in run("explain", "refund-2")  # Azurite saved its data when it was stopped.
         host = (sys.executable, "-m", "idempotent_consumers.local.host", "--port", "0")
         with background(*host, log="../host.log", folder=folder) as func:
             func.until("host ready")
-            run("send", "orders", "order.json", "--id", "4", "--wait", "0")
+            run("send", "orders", "--wait", "0", body={"order_id": "order-2", "customer_id": "c1", "cents": 500})
             eventually(lambda: document("total")["cents"] == 850, func.output)
         kill(running)
 

@@ -30,17 +30,17 @@ def test_from_an_empty_folder_to_a_resubmitted_message(shop):
     assert "2 passed" in shop.run(documented("pytest"))
     with shop.dev("--data", "../data") as dev:
         assert "Services   azurite, cosmos, host, monitor, service-bus\n" in dev.until(r"Console +http://.*\nReady")
-        assert re.search("Copy 1: processed.*\n  Wrote total .*500.*\nCopy 2: dropped", shop.run(documented("--times")))
-        assert "Copy 1: duplicate" in shop.run(documented("--bypass"))
+        assert re.search("Copy 1: processed.*\n  Wrote total .*500", shop.run(documented("send orders")))
+        assert "Copy 1: duplicate" in shop.run(documented("send orders"))
         assert re.fullmatch(r".*\n\S+ orders: processed .*\n\S+ orders: duplicate", dev.until("orders: duplicate"))
         assert "processed" in shop.run(documented("explain")).lower()
         assert shop.document("total")["cents"] == 500
 
         source.write_text(f"{STARTER}\n\n{OUTBOX}")
         dev.until("Ready")
-        assert re.search("rejected.*Malformed.*cents", shop.run(documented("send refunds --id 3"), exit_code=1))
+        assert re.search("rejected.*Malformed.*cents", shop.run(documented("refund-2"), exit_code=1))
         shop.run(documented("> refund.json"))
-        shop.run(documented("dead-letters resubmit"))
+        shop.run(documented("dead-letters resubmit").replace("refunds:2", "refunds:1"))
         dev.until("shop-events/statistics: processed")
         shop.run(documented("status"))
         assert (shop.document("total")["cents"], shop.document("refunds")["count"]) == (450, 1)
@@ -51,7 +51,7 @@ def test_from_an_empty_folder_to_a_resubmitted_message(shop):
         assert "func start" in dev.until("Ready")
         assert "CosmosConnection" in json.loads((shop.folder / "local.settings.json").read_text())["Values"]
         assert shop.document("refunds")["count"] == 1
-        assert "amount was missing" in shop.run("idempotent-consumers explain 3")
+        assert "amount was missing" in shop.run("idempotent-consumers explain refund-2")
 
 
 def test_the_steps_that_the_windows_job_runs(environment, tmp_path):
@@ -65,13 +65,13 @@ def test_a_message_survives_a_handler_bug_and_a_syntax_error(shop):
     with shop.dev() as dev:
         dev.until("Ready")
         assert "already running" in shop.run("idempotent-consumers dev", exit_code=1)
-        sent = shop.run(documented("--times") + " --wait 1", exit_code=1)
-        assert re.search("Copy 1: pending.*\nCopy 2: dropped", sent)
+        sent = shop.run(documented("send orders") + " --wait 1", exit_code=1)
+        assert "Copy 1: pending" in sent
         assert "in add_order" in dev.until(r"\n +KeyError: 'amount'")
         source.write_text(STARTER + "def (")
         assert "SyntaxError" in dev.until("messages wait")
         source.write_text(STARTER)
-        dev.until('orders: processed "1"')
+        dev.until('orders: processed "order-1"')
         assert shop.document("total")["cents"] == 500
 
 

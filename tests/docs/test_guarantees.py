@@ -20,7 +20,7 @@ async def test_the_marker_on_the_page_is_the_one_that_the_library_writes(tmp_pat
     async with Cosmos.serving(topology=topology) as cosmos:
         runtime = Runtime(app, {"CosmosConnection": cosmos.connection_string})
         try:
-            body = b'{"customer_id": "c1", "cents": 500}'
+            body = b'{"order_id": "order-1", "customer_id": "c1", "cents": 500}'
             await runtime.consumers["orders"].consumer.consume(Delivery(source="orders", message_id="1", body=body))
             item = await (await runtime.clients.container("customers")).read_item(shown["id"], "c1")
         finally:

@@ -32,6 +32,7 @@ def message(number):
     """Return a body with the fields of every recipe. The number is its amount, its revision and a part of its ids."""
     amounts = dict.fromkeys(["amount", "cents", "points", "revision"], number)
     texts = dict.fromkeys(["complaint", "credit_id", "email", "grade", "invoiceId", "product"], f"text-{number}")
+    texts |= dict.fromkeys(["deposit_id", "order_id", "refund_id"], f"id-{number}")
     others = {"depot": "AMS" if number == OLDER else "BER", "member": 7, "currency": "USD", "type": "invoice"}
     return dict.fromkeys(OWNERS, "ann") | amounts | texts | others
 

@@ -19,7 +19,7 @@ from idempotent_consumers.testing import Harness
 from function_app import app
 
 shop = Harness(app)
-asyncio.run(shop.send("refunds", {"customer_id": "c1", "cents": 100}))
+asyncio.run(shop.send("refunds", {"refund_id": "refund-1", "customer_id": "c1", "cents": 100}))
 [event] = [message for message in shop.published("shop-events") if message.subject == "Refunded"]
 print(json.dumps({"body": event.body.decode(), "id": event.message_id}))
 """
