@@ -13,9 +13,9 @@ from .stoppable_clock import StoppableClock
 def adjust(clock: StoppableClock) -> None:
     """Call this once, after the app has been imported."""
     for name, module in list(sys.modules.items()):
-        if name.endswith(".idempotency.effects.declaration"):
+        if name.endswith(".idempotency.config.effects"):
             _extend_claims(module.Claims, clock)
-        elif name.endswith(".idempotency.supervision.crashes"):
+        elif name.endswith(".idempotency.handlers.crashes"):
             # Saving a file at a breakpoint ends the worker in the middle of a run, which would count as a crash.
             module.Crashes.must_record = lambda _self, _delivery: False
 
