@@ -97,12 +97,12 @@ async def published_message(hotel):
 
 
 QUERIES = {"environment.cosmos_queries.MAX_RESULTS": 2, "environment.cosmos_queries._PAGE": 1}
-DEAD_LETTERS = {"search.resolver._MAX_DEAD_LETTERS": 1, "failed_messages.dead_letters._PAGE": 1}
+DEAD_LETTERS = {"search.resolver._MAX_DEAD_LETTERS": 1, "failed_messages.sources.dead_letters._PAGE": 1}
 AUDIT_ROWS = {"search.resolver._MAX_AUDIT_ROWS": 1}
 MARKERS = {"search.markers._MAX_DOCUMENTS": 2}
 UNINDEXED = {"search.markers._MAX_UNINDEXED": 1}
 EXAMINED = {"status.report.MAX_EXAMINED": 2}
-BODIES = {"failed_messages.parked._SEARCHED_BODIES": 1}
+BODIES = {"failed_messages.sources.parked._SEARCHED_BODIES": 1}
 
 # A row has the limits, the state, the request, and a text of its result.
 ROWS = [
@@ -131,7 +131,12 @@ ROWS = [
     ({"search.markers._MAX_DEPTH": 1}, published_message, "explain m", "Published messages were followed for 0"),
     ({"search.resolver._MAX_STEPS": 1}, three_audit_rows, "explain bookings:3", "records were followed for 1 steps"),
     ({"status.message_state._MAX_IDS": 1}, in_three_partitions, "explain m", "searched for only 1 ids"),
-    ({"cli.failed_messages._DETAILED": 2}, three_dead_letters, "dead-letters resubmit --all --dry-run", "2 of the 3"),
+    (
+        {"cli.subcommands.failed_messages._DETAILED": 2},
+        three_dead_letters,
+        "dead-letters resubmit --all --dry-run",
+        "2 of the 3",
+    ),
     ({"console.pages._MAX_AUDIT_ROWS": 1}, three_audit_rows, "GET /audit", "Only 1 recent audit rows were searched."),
     ({"console.pages._ROWS": 2}, three_dead_letters, "GET /effects", "Page 1 of 2"),
     ({"changes.messages._MAX_LISTED": 2}, three_dead_letters, "POST /dead-letters/discard", "the first 2 of 3"),

@@ -51,7 +51,7 @@ class World:
 
     def survive(self):
         """Raise if the calling worker has crashed, now or earlier, so that it reaches nothing again."""
-        invocation = self.release.module("testing.fakes.calls").INVOCATION.get(None)
+        invocation = self.release.module("testing.fakes.store").INVOCATION.get(None)
         if invocation and self.happens("a crash", 0.015):
             self._crashed.add(invocation)
         if invocation in self._crashed:

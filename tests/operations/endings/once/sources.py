@@ -12,6 +12,7 @@ from azure.servicebus import ServiceBusMessage
 from azure.storage.queue import TextBase64DecodePolicy, TextBase64EncodePolicy
 from azure.storage.queue.aio import QueueClient
 
+from shared.app.once.resubmitted import with_original_id
 from shared.parking.storage_account import API_VERSION
 from tests.operations.endings.stage import MINUTE
 from tests.support.routes import triggered
@@ -188,7 +189,7 @@ class Queue(Source):
             await receiver.complete_message(received)
         else:
             await receiver.dead_letter_message(received, "MaxDeliveryCountExceeded")
-            self.payees[received.message_id] = content_of(message)["payee"]
+            self.payees[with_original_id(message).message_id] = content_of(message)["payee"]
 
     def _sender(self, entity):
         return self.stage.hotel.services.service_bus().get_queue_sender(entity)
