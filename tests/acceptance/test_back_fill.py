@@ -46,7 +46,8 @@ class Shop:
         shutil.copy(ROOT / "host.json", folder)
 
     def declare(self, *subscribers):
-        (self.folder / "function_app.py").write_text(source_of(TUTORIAL) + PUBLISHER + "".join(subscribers))
+        tutorial = source_of(TUTORIAL).replace("count_refund(message: Refund", "count_refund(message: dict")
+        (self.folder / "function_app.py").write_text(tutorial + PUBLISHER + "".join(subscribers))
 
     def change(self, customer, cents):
         order = {"order_id": "unused", "customer_id": customer, "cents": cents}

@@ -11,8 +11,9 @@ from shared.idempotency.handlers.crashes import Crashes
 def test_a_stop_counts_as_clock_skew_and_never_as_a_crash(monkeypatch):
     monkeypatch.setattr(Claims, "skew", Claims.skew)  # These two lines restore the classes afterwards.
     monkeypatch.setattr(Crashes, "must_record", Crashes.must_record)
+    declared = Claims(skew=timedelta(seconds=1))
 
     adjust(SimpleNamespace(stopped_during_last=lambda _seconds: 30))
 
-    assert Claims(skew=timedelta(seconds=1)).skew == timedelta(seconds=31)
+    assert declared.skew == timedelta(seconds=31)
     assert Crashes.must_record(None, None) is False
