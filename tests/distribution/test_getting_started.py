@@ -65,7 +65,7 @@ def test_a_message_survives_a_handler_bug_and_a_syntax_error(shop):
     with shop.dev() as dev:
         dev.until("Ready")
         assert "already running" in shop.run("idempotent-consumers dev", exit_code=1)
-        sent = shop.run(documented("send orders") + " --wait 1", exit_code=1)
+        sent = shop.run(documented("send orders") + " --id order-1 --wait 1", exit_code=1)
         assert "Copy 1: pending" in sent
         assert "in add_order" in dev.until(r"\n +KeyError: 'amount'")
         source.write_text(STARTER + "def (")
