@@ -59,7 +59,12 @@ class ParkingBench:
         return bytes(await download.readall())
 
     async def blobs(self) -> list[str]:
-        return [name async for name in self.clients.container.list_blob_names(name_starts_with=self.consumer)]
+        return [
+            name
+            async for name in self.clients.container.list_blob_names(
+                name_starts_with=self.consumer, response_format="xml"
+            )
+        ]
 
     async def close(self) -> None:
         await self.lot.close()

@@ -57,6 +57,10 @@ def blobs(azurite):
         yield container
 
 
+def names_in(blobs):
+    return list(blobs.list_blob_names(response_format="xml"))
+
+
 def rows_of(azurite, name):
     with TableClient.from_connection_string(azurite, name) as table:
         return list(table.list_entities())
@@ -115,7 +119,7 @@ async def test_only_settled_content_is_purged_and_only_after_the_retention(hotel
 
     await purge(hotel)
     assert MAIL in (await hotel.cli("parked", "show", waiting, "--body")).out
-    assert len(list(blobs.list_blobs())) == 1
+    assert len(names_in(blobs)) == 1
     assert MAIL not in str(rows_of(azurite, TABLE))
     assert [row["Data"] for row in rows_of(azurite, ORIGINALS_TABLE)] == [b""] * 3
     assert await names_and_times(hotel) == listed
@@ -171,7 +175,7 @@ async def test_an_interrupted_purge_leaves_nothing_unreadable_and_the_next_one_f
     await purge(hotel)
     assert [row["Data"] for row in rows_of(azurite, ORIGINALS_TABLE)] == [b""] * 2
     assert MAIL not in str(rows_of(azurite, ACTIONS_TABLE))
-    assert list(blobs.list_blobs()) == []
+    assert names_in(blobs) == []
 
 
 async def test_an_event_that_is_reopened_during_the_purge_keeps_its_body(hotel, azurite, blobs, monkeypatch):
@@ -189,7 +193,7 @@ async def test_an_event_that_is_reopened_during_the_purge_keeps_its_body(hotel, 
     monkeypatch.setattr(AsyncTableClient, "update_entity", reopen_first)
     await purge(hotel)
 
-    assert len(list(blobs.list_blobs())) == 1
+    assert len(names_in(blobs)) == 1
     assert MAIL in (await hotel.cli("parked", "show", name, "--body")).out
 
 
@@ -198,10 +202,10 @@ async def test_a_blob_without_a_row_is_deleted_only_when_it_is_old(hotel, blobs)
     blobs.upload_blob("partition/row/body", LARGE)
 
     await purge(hotel, days_later=1)
-    assert len(list(blobs.list_blobs())) == 1
+    assert len(names_in(blobs)) == 1
 
     await purge(hotel)
-    assert list(blobs.list_blobs()) == []
+    assert names_in(blobs) == []
 
 
 @pytest.mark.parametrize("name", ["notes.txt", "backups/notes.txt", "backups/2027/01/notes.txt"])
@@ -211,17 +215,17 @@ async def test_a_blob_that_the_library_has_not_written_stays(hotel, blobs, name)
 
     await purge(hotel)
 
-    assert list(blobs.list_blob_names()) == [name]
+    assert names_in(blobs) == [name]
 
 
 async def test_a_waiting_event_keeps_exactly_the_blobs_that_its_row_names(hotel, blobs):
     await hotel.park(LARGE, "waiting", properties={"note": "x" * 40_000})
-    body, message = blobs.list_blob_names()
+    body, message = names_in(blobs)
     blobs.upload_blob(message.replace(".json", "-1767225600.json"), b"{}")  # As an event of an earlier hub leaves it.
 
     await purge(hotel)
 
-    assert list(blobs.list_blob_names()) == [body, message]
+    assert names_in(blobs) == [body, message]
 
 
 async def test_a_blob_stays_if_its_row_cannot_be_read(hotel, blobs, monkeypatch):
@@ -231,7 +235,7 @@ async def test_a_blob_stays_if_its_row_cannot_be_read(hotel, blobs, monkeypatch)
     with pytest.raises(TransientFailure):
         await purge(hotel)
 
-    assert len(list(blobs.list_blobs())) == 1
+    assert len(names_in(blobs)) == 1
 
 
 async def test_an_app_leaves_a_neighbours_copies_until_their_own_retention_ends(hotel, banks_cli, azurite, blobs):
@@ -243,7 +247,7 @@ async def test_an_app_leaves_a_neighbours_copies_until_their_own_retention_ends(
 
     await purge(hotel, days_later=201)
     assert left(azurite) == (0, 0)
-    assert list(blobs.list_blobs()) == []
+    assert names_in(blobs) == []
 
 
 async def test_a_copy_keeps_the_retention_that_its_app_had_when_it_was_settled(hotel, azurite, blobs):
@@ -252,7 +256,7 @@ async def test_a_copy_keeps_the_retention_that_its_app_had_when_it_was_settled(h
     await purge_as(app_with("portal", retention=timedelta(days=200)), hotel, days_later=29)
 
     assert left(azurite) == (0, 0)
-    assert list(blobs.list_blobs()) == []
+    assert names_in(blobs) == []
 
 
 async def test_an_event_that_is_resubmitted_with_an_edit_stores_the_retention(hotel, azurite, tmp_path):

@@ -13,6 +13,7 @@ from typing import BinaryIO
 from azure.storage.blob.aio import ContainerClient
 
 from ...app import Service
+from ...parking.storage_account import list_blobs
 from ..environment.services import Services
 from ..errors import InvalidRequest
 from .records import Damaged
@@ -57,7 +58,7 @@ async def blobs_at(services: Services, container: str, prefix: str) -> Sequence[
     download = partial(_downloaded, services, clients.container)
     return [
         File(f"{container}/{blob.name}", blob.size, blob.last_modified, partial(download, blob.name))
-        async for blob in services.each(Service.STORAGE, clients.container.list_blobs(name_starts_with=prefix))
+        async for blob in services.each(Service.STORAGE, list_blobs(clients.container, prefix))
     ]
 
 

@@ -61,7 +61,7 @@ class FakeServices(Services):
         return self.get_queue_receiver(subscription)
 
     def _storage(self, container: str) -> Any:
-        async def blobs(prefix: str, include: list[str]) -> AsyncIterator[Any]:
+        async def blobs(prefix: str, include: list[str], response_format: str) -> AsyncIterator[Any]:
             for name, number in self.checkpoints.items():
                 if name.startswith(prefix):
                     yield SimpleNamespace(name=name, metadata={"sequencenumber": str(number)}, last_modified=NOON)

@@ -56,7 +56,7 @@ async def park_without_blob(hotel, id="large"):
     """Park an event that is too large for its row, and delete its blob as a lifecycle rule would."""
     name = await hotel.park(b" " * 70_000, id)
     container = hotel.services.storage.container
-    async for blob in container.list_blob_names():
+    async for blob in container.list_blob_names(response_format="xml"):
         await container.delete_blob(blob)
     return name
 
