@@ -4,12 +4,13 @@ import json
 import subprocess
 import sys
 import tomllib
+from pathlib import Path
 
 import pytest
 
-from tests.infra.tree import ROOT
 from tests.support.source_folders import copy_sources
 
+ROOT = Path(__file__).parents[3]
 DIGESTS = """
 import importlib, inspect, json, pathlib, pkgutil, sys
 import shared
